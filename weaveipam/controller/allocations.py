@@ -150,9 +150,9 @@ class DaemonAllocations:
         entry = self._unavailable.get(network)
         return entry if entry and self._clock.now() < entry.until else UnavailableAddresses(AddressSet())
 
-    def reserved(self, network: str) -> AddressSet:
-        """Returns the addresses of WeaveReservations in a network. They are only for exact requests."""
-        return self._reserved.in_network(network) if self._reserved else AddressSet()
+    def skipped_in(self, network: str, ranges: AddressSet) -> AddressSet:
+        """Returns the addresses in `ranges` that WeaveReservations and pools keep from automatic requests."""
+        return self._reserved.skipped_in(network, ranges) if self._reserved else AddressSet()
 
     async def refresh(self) -> bool:
         """Reloads all of the controller's allocations. Returns whether every member responded."""

@@ -95,6 +95,47 @@ async def test_groups_and_machines_skip_what_an_overlapped_pool_keeps(
         await cluster.served("inside", "192.0.2.24")
 
 
+async def test_groups_and_machines_skip_a_disabled_pool_and_a_whole_reservation(
+    own_api_server: ApiServer, daemon: Daemon, tmp_path: Path
+) -> None:
+    """A disabled pool with the lowest addresses blocks no others, and a WeaveReservation always holds."""
+    async with serving_all(own_api_server.kubeconfig, daemon, tmp_path) as cluster:
+        await cluster.make(POOLS, "old", {"ranges": ["192.0.2.10/31", "192.0.2.20/31"], "disabled": True})
+        await cluster.make(RESERVATIONS, "printers", {"addresses": ["192.0.2.30/31"]})
+        await cluster.eventually(lambda: "old" in cluster.ranges())
+        await cluster.make(MACHINE_POOLS, "machines", {"addresses": ["192.0.2.10-192.0.2.12"], "prefix": 24})
+        assert "192.0.2.12" == await cluster.claim("machine", "machines")
+        await cluster.make(GROUPS, "group", {"local": v4("192.0.2.20-192.0.2.22")})
+        await cluster.service("first", {"purelb.io/service-group": "group"})
+        await cluster.served("first", "192.0.2.22")
+
+        await cluster.make(GROUPS, "covered", {"local": v4("192.0.2.30-192.0.2.31")})
+        await cluster.service("second", {"purelb.io/service-group": "covered"})
+        await cluster.waits("second", "Exhausted")
+
+
+async def test_a_configured_reserve_outlasts_a_reservation(
+    own_api_server: ApiServer, daemon: Daemon, tmp_path: Path
+) -> None:
+    """An address that the ConfigMap reserves under a WeaveReservation stays reserved when that is deleted."""
+    async with serving_all(own_api_server.kubeconfig, daemon, tmp_path) as cluster:
+        assert cluster.leader
+        pools, versions = cluster.leader.manager.pools, []
+        await cluster.make(RESERVATIONS, "printers", {"addresses": ["10.32.0.8/31"]})
+        await cluster.client.ensure(CONFIG_MAPS, NAME, NAMESPACE, {})
+        for more in ("", 'reserve = ["10.32.0.8"]'):
+            text = f'[[pool]]\nname = "pods"\nranges = ["10.32.0.0/24"]\n{more}'
+            await cluster.client.patch(CONFIG_MAPS, NAME, {"data": {FILE: text}}, NAMESPACE)
+            await cluster.advance(2)
+            await cluster.eventually(lambda: texts_of(reserved_in(pools.tables["pods"])) == ["10.32.0.8/31"])
+
+        with pools.subscribed(lambda _: versions.append(texts_of(reserved_in(pools.tables["pods"])))):
+            await cluster.delete(RESERVATIONS, "printers")
+            await cluster.eventually(lambda: ["10.32.0.8"] in versions or [] in versions)
+            await cluster.settle()
+        assert [] not in versions
+
+
 async def create_and_widen_a_weavepool(cluster: SharedCluster) -> None:
     """Waiting Services skip the reserved addresses of a new pool, and of a pool's new range."""
     await cluster.service("first")

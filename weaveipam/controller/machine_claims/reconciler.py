@@ -74,7 +74,10 @@ _KEEPS_TURN = (ClaimProblem.EXHAUSTED, ClaimProblem.FAILED)
 """The problems with which a claim keeps its position in the pool's queue."""
 _KUBERNETES_FINALIZERS = ("foregroundDeletion", "orphan")
 """Kubernetes' own finalizers. They wait for the address object, so its deletion must not wait for them."""
-_REST_IS_RESERVED = "a WeaveReservation or an overlapping pool reserves the rest. Add addresses to the pool"
+_REST_IS_RESERVED = (
+    "a WeaveReservation or an overlapping pool reserves the rest, or that pool is disabled. Add addresses to "
+    "the pool"
+)
 _NEW_KIND_ERROR = "cannot find RESTMapping"
 """
 Part of a transient error message.
@@ -377,8 +380,7 @@ class ClaimReconciler:
     def _reserved_in(self, pool: ClaimPool) -> AddressSet:
         """Returns the addresses that WeaveReservations and overlapping pools keep for exact requests."""
         spans = (AddressSet({span.family: span.ranges}) for span in pool.settings.spans)
-        kept = self._manager.pools.kept.within(pool.network, union_of(*spans))
-        return kept | self._allocations.reserved(pool.network)
+        return self._allocations.skipped_in(pool.network, union_of(*spans))
 
     async def _try_recorded(
         self, claimant: Claimant, claim: Object, pool: ClaimPool, ip: AddressRange

@@ -74,14 +74,15 @@ class ConfigSync:
         self._objects = controller.informer(source, optional=True)
         controller.watch(self._objects, controller.queue(self._reconcile, longest_retry_s=RETRY_S).add)
 
-    def configured_mode(self, name: str) -> str:
-        """Returns a pool's `services` in the ConfigMap, or an empty string if it has no valid one."""
+    def configured(self, name: str) -> PoolDefinition:
+        """Returns a pool's table in the ConfigMap, or an empty one if it has no valid one."""
         data = self._objects.objects.get((self._manager.namespace, NAME), {}).get("data") or {}
         try:
             pools = pools_in(data.get(FILE, ""), FILE)
         except ConfigError:
-            return ""
-        return next((pool.services for pool in pools if pool.name == name), "")
+            return {}
+        pool = next((pool for pool in pools if pool.name == name), None)
+        return pool_table(pool) if pool else {}
 
     async def _reconcile(self, key: Key) -> Result:
         item = self._objects.objects.get(key)

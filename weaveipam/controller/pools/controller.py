@@ -104,9 +104,11 @@ class PoolController:
         self._counts = PoolCounts(manager.daemon, self._enqueue)
         self._reservations = Reservations(controller, self._enqueue)
         self._deletions = PoolDeletions(manager, self._counts)
-        self._sync = PoolSync(controller, self._objects, self._counts, self._reservations)
         self._index = PoolIndex()
         self._config = ConfigSync(controller, self._is_edited, self._enqueue, pod_network=pod_network)
+        self._sync = PoolSync(
+            controller, self._objects, self._counts, self._reservations, self._config.configured
+        )
         self._cluster = ""
         """The ID of the cluster whose pools are cached."""
         self._missing: dict[Key, str] = {}
@@ -203,7 +205,7 @@ class PoolController:
         """Removes `LAYER2_LABEL` from a spec. That counts as an edit, so the pool gets the spec's mode."""
         spec: Object = {"labels": {LAYER2_LABEL: None}}
         # `ConfigSync` may regard the mode as applied, and would then never restore it.
-        if self._config.configured_mode(pool_name(item)) == "layer2":
+        if self._config.configured(pool_name(item)).get("services") == "layer2":
             spec["services"] = "layer2"
         return await self._objects.patch(item, {"spec": spec})
 

@@ -14,13 +14,14 @@ from ring.address import Range
 from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.address_set import AddressSet, union_of
-from weaveipam.controller.pools.spec import network_of_pool
+from weaveipam.controller.pools.spec import addresses_in, network_of_pool
 
 
 class _Kept(NamedTuple):
     reserved: AddressSet
     assigned: AddressSet
     """The gateways and the preallocated addresses."""
+    disabled: AddressSet
 
 
 class KeptAddresses:
@@ -40,12 +41,12 @@ class KeptAddresses:
         """
         Returns the addresses that must not be chosen automatically from a group's range or a machine pool.
 
-        If all of `ranges` is reserved, the reservation serves to keep pods out of it, and does not count.
+        If all of `ranges` is reserved, the reservation serves to keep pods out of it, and does not count. If
+        all of it is in disabled pools, they do not count either, so that the daemon explains the problem.
         """
         kept = self._in_network(network)
-        if ranges <= kept.reserved:
-            return ranges & kept.assigned
-        return (ranges & kept.reserved) | (ranges & kept.assigned)
+        partial = [addresses for addresses in (kept.reserved, kept.disabled) if not ranges <= addresses]
+        return union_of(*(ranges & addresses for addresses in (kept.assigned, *partial)))
 
     def _in_network(self, network: str) -> _Kept:
         if network not in self._by_network:
@@ -56,6 +57,7 @@ class KeptAddresses:
             self._by_network[network] = _Kept(
                 union_of(*(self._by_pool[name].reserved for name in names)),
                 union_of(*(self._by_pool[name].assigned for name in names)),
+                union_of(*(self._by_pool[name].disabled for name in names)),
             )
         return self._by_network[network]
 
@@ -67,4 +69,5 @@ def _kept_by(table: PoolDefinition) -> _Kept:
     return _Kept(
         union_of(*(AddressSet.of(part.family, it) for part in pool.ranges for it in part.reserved)),
         union_of(*(AddressSet.of(family, Range(address, address + 1)) for family, address in assigned)),
+        addresses_in([table]) if pool.disabled else AddressSet(),
     )

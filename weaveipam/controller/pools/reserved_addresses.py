@@ -31,6 +31,7 @@ class ReservedAddresses:
     def __init__(self, controller: Controller) -> None:
         self.subscribers: list[Callable[[], object]] = []
         """The functions to call when a reservation has been created, edited or deleted."""
+        self._kept = controller.manager.pools.kept
         self._specs: dict[Key, Object] = {}
         self._by_network: dict[str, AddressSet] | None = None
         if controller.manager.has_reservations:
@@ -42,6 +43,14 @@ class ReservedAddresses:
         if self._by_network is None:
             self._by_network = self._parse()
         return self._by_network.get(network, AddressSet())
+
+    def skipped_in(self, network: str, ranges: AddressSet) -> AddressSet:
+        """
+        Returns the addresses of a group's range or a machine pool that only an exact request can get.
+
+        Unlike a pool's `reserve`, a WeaveReservation counts even if it covers all of `ranges`.
+        """
+        return self._kept.within(network, ranges) | (ranges & self.in_network(network))
 
     def added_to(self, table: PoolDefinition) -> PoolDefinition:
         """Returns a pool's table with the reserved addresses of its ranges added to `reserve`."""

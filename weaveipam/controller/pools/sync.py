@@ -22,7 +22,7 @@ the daemons' format. Methods that write the WeavePool return its new version.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -92,8 +92,14 @@ class PoolSync:
     """Compares each WeavePool with its pool, and updates whichever is out of date."""
 
     def __init__(
-        self, controller: Controller, objects: Informer, counts: PoolCounts, reservations: Reservations
+        self,
+        controller: Controller,
+        objects: Informer,
+        counts: PoolCounts,
+        reservations: Reservations,
+        configured: Callable[[str], PoolDefinition],
     ) -> None:
+        """`configured` returns a pool's table in the ConfigMap, which is empty if it has none."""
         manager = controller.manager
         self._precedence = Precedence(controller)
         self._daemon = manager.daemon
@@ -102,6 +108,7 @@ class PoolSync:
         self._objects = objects
         self._counts = counts
         self._reservations = reservations
+        self._configured = configured
         self._synced: dict[Key, _Synced] = {}
         self.refused: dict[Key, PoolDefinition | None] = {}
         """
@@ -213,8 +220,12 @@ class PoolSync:
         # Addresses that are reserved for WeaveReservations must stay out of the spec, unless it already lists
         # them. The status alone does not identify them all, because a derived pool gains addresses together
         # with their reservations, before the status is updated.
-        recorded = (*status_of(item).get("reserved", ()), *self._reservations.share_of(pool))
-        still_reserved = address_set(recorded) & reserved_in(table)
+        share = address_set(self._reservations.share_of(pool))
+        ended = address_set(status_of(item).get("reserved", ())) - share
+        if ended and (configured := self._configured(pool)):
+            # The ConfigMap may have reserved these addresses too, which left no trace in the pool.
+            ended -= reserved_in(configured)
+        still_reserved = (share | ended) & reserved_in(table)
         if is_same(table_of(item, texts_of(still_reserved)), parse_pool(table)):
             return item
         reserved_by_spec = address_set((item.get("spec") or {}).get("reserve") or ())

@@ -13,7 +13,6 @@ from functools import partial
 from weaveipam.client.responses import Member
 from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.config.pools import parse_pool
-from weaveipam.controller.address_set import AddressSet
 from weaveipam.controller.manager import Controller
 from weaveipam.controller.pools.reserved_addresses import ReservedAddresses
 from weaveipam.controller.pools.spec import addresses_in
@@ -25,7 +24,7 @@ from weaveipam.controller.services.external import ExternalGroup
 from weaveipam.controller.services.external_clients import ExternalIpamClients
 from weaveipam.controller.services.service import Service, parse_ips, reduce_service
 from weaveipam.controller.services.settings import ServiceSettings
-from weaveipam.controller.services.sources import AddressSource, Subrange, source_from_pool
+from weaveipam.controller.services.sources import AddressSource, source_from_pool
 from weaveipam.controller.shared_kinds import ALL_NAMESPACES, ALL_NODES
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, MANAGED_BY_LABEL
 from weaveipam.kube.client import Object
@@ -173,7 +172,7 @@ class Inventory:
         pools = filter(None, map(self._source_of, sorted(names)))
         self.state.catalog = catalog = Catalog(self._group_items(), pools, self._settings.announcers)
         for group in catalog.groups.values():
-            group.subranges = tuple(map(self._with_reserved, group.subranges))
+            group.reserve(partial(self._reserved.skipped_in, DEFAULT_NETWORK))
         table.use(catalog.sources())
         ipams = {name: group.external_ipam for name, group in catalog.groups.items() if group.external_ipam}
         for name in ipams.keys() - self.externals.keys():
@@ -184,15 +183,6 @@ class Inventory:
             external.use(ipams.get(name))
         self._queue.wake(topics.CATALOG)
         self._queue.add_all(table.services)
-
-    def _with_reserved(self, part: Subrange) -> Subrange:
-        """Returns a group's range that skips the addresses which WeaveReservations and pools keep."""
-        ranges = AddressSet({part.family: part.ranges})
-        kept = self._pools.kept.within(DEFAULT_NETWORK, ranges)
-        share = (kept | (ranges & self._reserved.in_network(DEFAULT_NETWORK))).get(part.family, ())
-        return Subrange(
-            part.family, part.ranges, text=part.text, subnet=part.subnet, length=part.length, reserved=share
-        )
 
 
 def _concerns_services(table: PoolDefinition) -> bool:

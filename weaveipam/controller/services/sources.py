@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import ipaddress
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple, cast
 
@@ -56,11 +56,14 @@ class Subrange:
         self.text = text
         self.subnet = subnet
         self.length = length
-        self.free_list = FreeList(
-            [Span(family, ranges, family.bits)], reserved=[AddressRange(family, part) for part in reserved]
-        )
+        self.free_list = self.new_free_list(reserved)
         self.used = 0
         """The number of addresses in the range that Services use."""
+
+    def new_free_list(self, reserved: tuple[Range, ...]) -> FreeList:
+        """Returns a free list of this range in which no address is held."""
+        span = Span(self.family, self.ranges, self.family.bits)
+        return FreeList([span], reserved=[AddressRange(self.family, part) for part in reserved])
 
     def __contains__(self, ip: AddressRange) -> bool:
         return ip.family is self.family and bool(meeting(self.ranges, ip.addresses))
@@ -130,6 +133,12 @@ class AddressSource:
     def addresses(self) -> AddressSet:
         """Returns the addresses of all ranges."""
         return union_of(*(AddressSet.of(it.family, part) for it in self.subranges for part in it.ranges))
+
+    def reserve(self, reserved_in: Callable[[AddressSet], AddressSet]) -> None:
+        """Keeps some addresses of each range from automatic assignment. Call it before holding any."""
+        for part in self.subranges:
+            reserved = reserved_in(AddressSet({part.family: part.ranges}))
+            part.free_list = part.new_free_list(reserved.get(part.family, ()))
 
     def announced(self, ip: AddressRange) -> Announced:
         """Returns the entry that tells nodes how to announce one of this source's addresses."""

@@ -159,3 +159,9 @@ def test_a_nad_without_ranges_is_told_which_pool_it_lacks(
     event = advise_pool(layout_of([rangeless], *pools), rangeless, requested)
 
     assert expected == (event and event.message.partition('"ranges": ')[2].partition(', "manual"')[0])
+
+
+def test_a_derived_pool_that_is_given_to_services_is_not_widened() -> None:
+    """The pool keeps its name, its label and `manual`, but no longer follows its NAD."""
+    name, *_ = plan([nad()], pool("10.9.0.0/24", "nad.shop.lan", labels=DERIVED, services="layer2"))
+    assert name.startswith("nad.shop.lan-")

@@ -44,7 +44,8 @@ _LINK_SETTINGS: tuple[Literal["gateway", "dns", "routes", "vlan"], ...] = ("gate
 
 def is_derived(table: PoolDefinition) -> bool:
     """Returns whether a pool table describes a derived pool, like `Pool.is_derived`."""
-    return bool(table.get("manual") and (table.get("labels") or {}).get(NAD_NAMESPACE_LABEL))
+    has_label = bool((table.get("labels") or {}).get(NAD_NAMESPACE_LABEL))
+    return has_label and bool(table.get("manual")) and not table.get("services")
 
 
 def may_shrink(table: PoolDefinition) -> bool:

@@ -44,5 +44,5 @@ def unlabelled_imports(layout: Layout) -> dict[str, str]:
         pool["name"]: min(namespaces[pool["name"]])
         for pool in shared
         if pool.get("manual") and not is_derived(pool) and KEEP_LABEL not in pool.get("labels", ())
-        if imported_subnet(pool) == addresses_in([pool])
+        if not pool.get("services") and imported_subnet(pool) == addresses_in([pool])
     }

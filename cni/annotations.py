@@ -17,14 +17,19 @@ from dataclasses import dataclass, field, replace
 from typing import Literal, NamedTuple
 
 from cni.codes import CONFIGURATION_REMEDIES, CniError, Code, manifest_error
-from cni.virtual_machines import machine_of
+from cni.interfaces import Interface, secondary_interfaces
+from cni.virtual_machines import machine_of, vm_name_of
 from ring.address import Family, parse_address, parse_cidr
 from weaveipam.core.protocol.values import Pool
 from weaveipam.core.protocol.wording import did_you_mean
 from weaveipam.daemon.kubernetes.pod_cache import Pod, PodLookup
 
 OWN_PREFIX = "weaveipam.io/"
-"""The prefix of weaveipam's annotations. For a secondary interface, it becomes `INTERFACE.weaveipam.io/`."""
+"""
+The prefix of weaveipam's annotations.
+
+For a secondary interface, it becomes `NAME.weaveipam.io/`, with any name that `Interface.is_called` accepts.
+"""
 PRIMARY_INTERFACE = "eth0"
 """The name of a pod's primary interface, which the kubelet requests."""
 TIED_TO_STATEFULSET = "statefulset"
@@ -210,33 +215,69 @@ def _applies(sticky: AnnotationValue, pod: Pod | None) -> bool:
     if sticky.values == ("false",) or pod is None:
         return True
     # A virtual machine's pods have generated names, but keep their addresses under the machine's name.
-    return pod.has_stable_name or bool(machine_of(f"{pod.namespace}/{pod.name}"))
+    return pod.has_stable_name or bool(machine_of(f"{pod.namespace}/{pod.name}", vm_name_of(pod)))
 
 
 def _annotation_values(lookup: PodLookup, interface: str) -> Iterator[tuple[Annotation, AnnotationValue]]:
     """Yields the non-empty annotations for an interface with their values, in order of precedence."""
-    prefix = "" if interface == PRIMARY_INTERFACE else f"{interface}."
     owners: list[tuple[str, str, Mapping[str, str]]] = []
     if lookup.pod is not None:
         owners.append(("pod", f"{lookup.pod.namespace}/{lookup.pod.name}", lookup.pod.annotations))
     if lookup.namespace is not None:
         owners.append(("namespace", lookup.namespace.name, lookup.namespace.annotations))
     for kind, name, values in owners:
-        _reject_misspelled(values, prefix, f"{kind} {name}")
-        for annotation in ANNOTATIONS:
-            is_own = annotation.key.startswith(OWN_PREFIX)
-            key = f"{prefix}{annotation.key}"
-            value = values.get(key, "").strip()
-            if not value or (prefix and not is_own):
-                continue
-            text = f"annotation {key} of {kind} {name} is {value[:QUOTED_CHARACTERS_MAX]}"
-            if kind in annotation.on:
-                if chosen := _parse_value(annotation.form, value, text):
-                    yield annotation, AnnotationValue(text, chosen, kind, annotation.families)
-            elif is_own:
-                raise AnnotationValue(text, (), kind).error(
-                    f"it has no effect on a {kind}", "set it on a pod"
-                )
+        for prefix in _prefixes_for(interface, lookup.pod, values):
+            yield from _values_with_prefix(prefix, values, kind, name)
+
+
+def _prefixes_for(interface: str, pod: Pod | None, annotations: Mapping[str, str]) -> list[str]:
+    """Returns the prefixes of the annotations for an interface, beginning with the most specific one."""
+    if interface == PRIMARY_INTERFACE:
+        return [""]
+    interfaces = secondary_interfaces(pod)
+    own = next((it for it in interfaces if it.name == interface), Interface(interface))
+    others = [it._replace(nad="") for it in interfaces if it.name != interface]
+    names = {name for name in map(_name_in, annotations) if name and own.is_called(name)}
+    # The name of a NAD yields to another interface, or another network of a VM, that has the same name.
+    if own.nad != interface and any(other.is_called(own.nad) for other in others):
+        names.discard(own.nad)
+    return [f"{name}." for name in sorted(names, key=lambda name: (name != interface, name == own.nad))]
+
+
+def _name_in(key: str) -> str:
+    """Returns the NAME in an annotation key of the form `NAME.weaveipam.io/...`, and otherwise ""."""
+    name, separator, _ = key.partition(f".{OWN_PREFIX}")
+    return name if separator else ""
+
+
+def find_unused(pod: Pod, interface: str) -> list[str]:
+    """Returns the keys of a pod's annotations that refer to neither `interface` nor one that it requests."""
+    keys = [key for key in pod.annotations if _name_in(key) and key.partition("/")[2] in _OWN_NAMES]
+    if not keys:
+        return []
+    interfaces = secondary_interfaces(pod)
+    if interface != PRIMARY_INTERFACE:
+        interfaces.append(Interface(interface))
+    return sorted(key for key in keys if not any(it.is_called(_name_in(key)) for it in interfaces))
+
+
+def _values_with_prefix(
+    prefix: str, values: Mapping[str, str], kind: str, name: str
+) -> Iterator[tuple[Annotation, AnnotationValue]]:
+    """Yields the non-empty annotations with one prefix of the pod or namespace `name`."""
+    _reject_misspelled(values, prefix, f"{kind} {name}")
+    for annotation in ANNOTATIONS:
+        is_own = annotation.key.startswith(OWN_PREFIX)
+        key = f"{prefix}{annotation.key}"
+        value = values.get(key, "").strip()
+        if not value or (prefix and not is_own):
+            continue
+        text = f"annotation {key} of {kind} {name} is {value[:QUOTED_CHARACTERS_MAX]}"
+        if kind in annotation.on:
+            if chosen := _parse_value(annotation.form, value, text):
+                yield annotation, AnnotationValue(text, chosen, kind, annotation.families)
+        elif is_own:
+            raise AnnotationValue(text, (), kind).error(f"it has no effect on a {kind}", "set it on a pod")
 
 
 def _parse_value(form: Syntax, value: str, text: str) -> tuple[str, ...]:

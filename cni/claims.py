@@ -16,6 +16,7 @@ from cni.add_request import AddRequest
 from cni.annotations import PRIMARY_INTERFACE, QUOTED_CHARACTERS_MAX
 from cni.codes import manifest_error
 from cni.ipam import exact_want
+from cni.virtual_machines import VM_ANNOTATION
 from ring.address import Family
 from weaveipam.core.protocol.keys import claim_name, claim_of_name
 from weaveipam.core.protocol.requests.allocation import Want
@@ -25,9 +26,6 @@ from weaveipam.kube.pod_addresses import NETWORKS
 
 DEFAULT_NETWORK_ANNOTATION = "v1.multus-cni.io/default-network"
 """The annotation that selects the network of a pod's primary interface."""
-
-VM_ANNOTATION = "kubevirt.io/domain"
-"""The annotation with the name of the virtual machine that runs in a pod."""
 
 
 class IpamClaim(NamedTuple):

@@ -1,12 +1,13 @@
 """
 Writes Kubernetes warning events for pods that did not get the addresses that they should have.
 
-There are two causes:
+There are three causes:
 
 - The API server did not return the pod in time for its ADD, so the pod's labels and annotations were ignored.
   Such a pod is called *late*. It only gets a warning if they would have made a difference.
 - The pod has sticky addresses, which it should get again each time it is recreated, but they were no longer
   available.
+- An annotation of the pod refers to an interface that the pod does not have.
 
 The API server may be down at that moment, so the warnings are queued until it responds.
 """
@@ -52,6 +53,16 @@ def late_pod_event(ifname: str) -> Event:
         "AddressesChosenWithoutPod",
         f"{ifname} got its addresses while the API server was not responding, so labels and annotations of "
         "the pod and its namespace had no effect. Delete the pod to get the right addresses",
+    )
+
+
+def unused_annotation_event(key: str) -> Event:
+    """Returns the warning for an annotation whose prefix matches none of the pod's secondary interfaces."""
+    return Event(
+        "AnnotationIgnored",
+        f"Annotation {key} has no effect, because the pod requests no secondary interface or network with "
+        "that name. Begin the annotation with the name of a NetworkAttachmentDefinition, of an interface, or "
+        "of a network in the virtual machine's spec. For eth0, omit the name",
     )
 
 

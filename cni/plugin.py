@@ -31,6 +31,7 @@ from cni.annotations import (
     PRIMARY_INTERFACE,
     TIED_TO_STATEFULSET,
     Choice,
+    find_unused,
     has_cidrs,
     read_annotations,
     resolve_cidrs,
@@ -48,7 +49,7 @@ from cni.gateways import (
 from cni.holders import name_holder
 from cni.ipam import Ipam
 from cni.lastroutes import LastRoutes
-from cni.latepods import LatePod, LatePods, late_pod_event, lost_address_event
+from cni.latepods import LatePod, LatePods, late_pod_event, lost_address_event, unused_annotation_event
 from cni.nadstatus import NadStatus
 from cni.netconf import (
     VERSIONS,
@@ -69,7 +70,7 @@ from cni.routed import (
     routed_ranges,
 )
 from cni.sticky_names import NameSearch
-from cni.virtual_machines import machine_of
+from cni.virtual_machines import machine_of, vm_name_of
 from cni.whereabouts import apply_defaults
 from ring.address import format_address
 from weaveipam.core.protocol.keys import claim_name
@@ -118,6 +119,8 @@ class PodInfo(NamedTuple):
     """The IPAMClaim of the interface."""
     is_late: bool = False
     """Whether the lookup timed out, so that labels and annotations may be missing."""
+    vm_name: str = ""
+    """The name of the virtual machine that runs in the pod, if any."""
 
 
 class Sticky(NamedTuple):
@@ -380,6 +383,8 @@ class Plugin:
         started_at = loop.time()
         lookup = await self._find(subject.namespace, subject.name, labels.get("uid", ""))
         pod = await self._parse_pod(lookup, subject, environment.ifname, address_space)
+        for key in () if lookup.pod is None else find_unused(lookup.pod, environment.ifname):
+            self._warn_pod(environment, pod, unused_annotation_event(key))
         return pod._replace(elapsed_s=round(loop.time() - started_at, 1))
 
     async def _parse_pod(
@@ -396,7 +401,13 @@ class Plugin:
             subject, labels=_labels_of(lookup.pod), namespace_labels=_labels_of(lookup.namespace)
         )
         claim = None if lookup.pod is None else claim_of(lookup.pod, ifname)
-        return PodInfo(subject, choice, claim=claim, is_late=isinstance(lookup, TimedOutLookup))
+        return PodInfo(
+            subject,
+            choice,
+            claim=claim,
+            is_late=isinstance(lookup, TimedOutLookup),
+            vm_name=vm_name_of(lookup.pod),
+        )
 
     async def _list_pools(self, network: str, wait_s: float) -> tuple[Pool, ...]:
         listing = expect(PoolList, await self._ask(GetPools(wait_s=wait_s)))
@@ -490,7 +501,7 @@ class Plugin:
             return Sticky()
         # The label lets the controller release the addresses when the StatefulSet no longer has the pod.
         labels = ((STATEFUL_POD_LABEL, pod_name),) if is_tied else ()
-        machine = machine_of(pod_name)
+        machine = machine_of(pod_name, pod.vm_name)
         if machine:  # a VM's pod gets a new name on every restart and migration, so use the VM's name
             return Sticky(f"{machine}/{environment.ifname}", shared=not is_tied, labels=labels)
         name, exists = await NameSearch(self._ask, environment, add_request, pod_name).run()

@@ -13,6 +13,7 @@ from cni.annotations import (
     NO_CHOICE,
     Choice,
     addresses_of,
+    find_unused,
     has_cidrs,
     read_annotations,
     resolve_cidrs,
@@ -177,3 +178,46 @@ def test_a_virtual_machine_is_sticky_despite_its_generated_name() -> None:
     launcher = replace(POD, name="virt-launcher-vm-x7k2p", annotations=annotations, has_stable_name=False)
 
     assert read_annotations(PodLookup(launcher, None), "eth0").sticky is not None
+
+
+NETWORKS = "k8s.v1.cni.cncf.io/networks"
+OF_A_VM = '[{"name": "vlan7", "namespace": "shop", "interface": "pod16477688c0e"}]'
+"""What KubeVirt writes for the network `blue` of a virtual machine, with `networkName: vlan7`."""
+
+
+@pytest.mark.parametrize(
+    ("networks", "interface", "name", "applies"),
+    [
+        (OF_A_VM, "pod16477688c0e", "blue", True),
+        (OF_A_VM, "pod16477688c0e", "vlan7", True),
+        (OF_A_VM, "pod16477688c0e", "pod16477688c0e", True),
+        (OF_A_VM, "pod16477688c0e", "net1", False),
+        ("red, other/blue", "net2", "blue", True),
+        ("red@data", "data", "red", True),
+        ("red@data", "data", "net1", False),
+        ('[{"name": "red"}, 7]', "net1", "red", True),
+        ("[", "net1", "net1", True),
+        ("red", "eth0", "eth0", False),
+        ("", "eth0", "net1", False),
+    ],
+)
+def test_an_annotation_names_an_interface_or_its_network(
+    networks: str, interface: str, name: str, *, applies: bool
+) -> None:
+    """An annotation applies under the name of an interface, NAD or VM network, or is reported as unused."""
+    key = f"{name}.weaveipam.io/pools"
+    lookup = found({NETWORKS: networks, key: "fast"})
+
+    assert applies == bool(read_annotations(lookup, interface).pools)
+    assert lookup.pod is not None
+    assert ([] if applies else [key]) == find_unused(lookup.pod, interface)
+
+
+def test_the_name_of_an_interface_overrides_that_of_a_network() -> None:
+    """A NAD's name covers its interfaces that have no annotation, unless another interface has that name."""
+    pools = {"red.weaveipam.io/pools": "fast", "net2.weaveipam.io/pools": "slow"}
+    twice, crossed = found({NETWORKS: "red,red", **pools}), found({NETWORKS: "red,blue@red", **pools})
+
+    assert ("fast",) == read_annotations(twice, "net1").pools[Family.V4].values
+    assert ("slow",) == read_annotations(twice, "net2").pools[Family.V4].values
+    assert NO_CHOICE == read_annotations(crossed, "net1")

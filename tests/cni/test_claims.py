@@ -9,9 +9,10 @@ from typing import Any
 import pytest
 
 from cni.add_request import read_request
-from cni.claims import DEFAULT_NETWORK_ANNOTATION, VM_ANNOTATION, claim_of, wants_to_restore
+from cni.claims import DEFAULT_NETWORK_ANNOTATION, claim_of, wants_to_restore
 from cni.codes import CniError, Code
 from cni.ipam import exact_want
+from cni.virtual_machines import VM_ANNOTATION
 from ring.address import Family, Range
 from weaveipam.core.protocol.values import Allocation, Assigned
 from weaveipam.daemon.kubernetes.pod_cache import Pod

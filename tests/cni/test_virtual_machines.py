@@ -27,3 +27,13 @@ LONG = "m" * 42
 def test_pods_of_a_machine_have_one_pattern(pod: str, expected: str) -> None:
     """A virtual machine's pods share one pattern: the namespace, and the name without its random part."""
     assert expected == machine_of(pod)
+
+
+@pytest.mark.parametrize("length", [2, 42, 43, 44, 63])
+def test_the_annotation_completes_a_truncated_name(length: int) -> None:
+    """A name of any length has its own pattern if the pod's annotation is known, and agrees with the pod."""
+    name = "m" * length
+    pod = "ns/" + f"virt-launcher-{name}-"[:58] + "bcdfg"
+
+    assert f"ns/virt-launcher-{name}-*" == machine_of(pod, name)
+    assert "other" not in machine_of(pod, "other")

@@ -8,11 +8,13 @@ from typing import TYPE_CHECKING
 from cni.codes import CniError
 from cni.sandboxes import Presence, Sandboxes
 from cni.traces import attachment_of
+from cni.virtual_machines import launcher_prefix
 from ring.address import format_address
 from weaveipam.core.protocol.keys import SHARED, workload_name
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocations, GetAllocations
 from weaveipam.core.protocol.requests.remote import AskMembers, MemberResponses
+from weaveipam.core.protocol.values import GUEST_LABEL
 from weaveipam.core.protocol.wording import IN_USE_ADVICE
 
 if TYPE_CHECKING:
@@ -23,6 +25,15 @@ LOOKUP_S = 0.5
 _ROLLOUT_ADVICE = (
     "if this pod replaces that one, give its Deployment `strategy: {type: Recreate}`, because a rolling "
     "update keeps the old pod running. Otherwise request another address"
+)
+_MIGRATION_ADVICE = (
+    "if the virtual machine is migrating, add the annotation `weaveipam.io/sticky`, with the same prefix as "
+    "any `weaveipam.io/addresses`, and restart the virtual machine, because its two pods can share only "
+    "sticky addresses. Otherwise request another address"
+)
+_GUEST_ADVICE = (
+    "that pod has ended, but its virtual machine may have migrated and still use the address. The address is "
+    "released within two minutes after the virtual machine stops. Otherwise request another address"
 )
 
 
@@ -42,9 +53,25 @@ async def name_holder(ask: Ask, request: Allocate, error: CniError) -> CniError:
             held = reply.response.allocations[0]
             labels = dict(held.labels) if _is_of_container(held.key) else {}
             holder = f"{_describe(held.key, labels)} at {reply.peer.name}"
-            advice = _ROLLOUT_ADVICE if "namespace" in labels else IN_USE_ADVICE
+            advice = _advise(request, labels)
             return CniError(error.code, f"{format_address(*address)} is in use by {holder}", advice)
     return error
+
+
+def _advise(request: Allocate, labels: Mapping[str, str]) -> str:
+    """Returns what to do about a static IP whose holder has these labels."""
+    if "namespace" not in labels:
+        return IN_USE_ADVICE
+    if GUEST_LABEL in labels:
+        return _GUEST_ADVICE
+    launcher = launcher_prefix(labels.get("pod", ""))
+    if not launcher:
+        return _ROLLOUT_ADVICE
+    is_same_vm = (labels["namespace"], launcher) == (
+        request.subject.namespace,
+        launcher_prefix(request.subject.name),
+    )
+    return _MIGRATION_ADVICE if is_same_vm else IN_USE_ADVICE
 
 
 async def warn_of_holder(sandboxes: Sandboxes, released: responses.Allocation) -> str:
@@ -52,12 +79,17 @@ async def warn_of_holder(sandboxes: Sandboxes, released: responses.Allocation) -
     key, presence = released["key"], Presence.UNSEEN
     if not _is_of_container(key):
         return ""
+    addresses = ", ".join(address["range"] for address in released["addresses"])
+    if GUEST_LABEL in released["labels"]:
+        return (
+            f"the virtual machine of {_describe(key, released['labels'])} may still be running with "
+            f"{addresses}. Restart it, because a released address can be assigned again as a duplicate IP"
+        )
     if key in sandboxes.records:  # otherwise the container may be on another host
         presence = sandboxes.examine(key, await sandboxes.read_cache())
     if presence not in {Presence.EXISTS, Presence.UNSEEN}:
         return ""
     state = "is still running" if presence is Presence.EXISTS else "may still be running"
-    addresses = ", ".join(address["range"] for address in released["addresses"])
     return (
         f"{_describe(key, released['labels'])} {state} with {addresses}. Make sure that it is deleted, "
         "because a released address can be assigned again as a duplicate IP"

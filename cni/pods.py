@@ -7,6 +7,7 @@ import contextlib
 from collections.abc import Callable
 
 from cni.claimstatus import ClaimStatuses
+from cni.guest_addresses import GuestAddresses
 from cni.lastroutes import LastRoutes
 from cni.latepods import LatePods
 from cni.nadstatus import NadStatus
@@ -62,6 +63,9 @@ def create_plugin(  # noqa: PLR0913 - most arguments are optional
         pods = PodObjects(pod_cache, ask, report)
         claims = ClaimStatuses(pod_cache.client, ask, report)
         stack.callback(claims.close)
+        guests = GuestAddresses(ask, report, pod_cache)
+        run_in_background(stack, guests.run(settled_s, interval_s), "guest addresses")
+        ask = guests.ask
     vanished = VanishedPodDetector(ask, report, sandboxes, pods)
     run_in_background(stack, _run_checks(vanished, claims, report, settled_s, interval_s), "pods")
     if pod_warnings is not None:

@@ -14,6 +14,7 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
+from cni.guest_addresses import is_held
 from cni.podobjects import PodObjects
 from cni.sandboxes import Presence, Sandboxes
 from cni.traces import ResultCache, attachment_of
@@ -85,7 +86,7 @@ class VanishedPodDetector:
         allocations, attachments = listed
         await self._release_earlier_boots(attachments, cache)
         self._forget_unused(attachments)
-        deleted = await self._find_deleted_pods(allocations, cache)
+        deleted = await self._find_deleted_pods([it for it in allocations if not is_held(it)], cache)
 
         earlier = self._suspects
         found = {
@@ -148,7 +149,7 @@ class VanishedPodDetector:
             return None
         attachments: dict[str, list[Allocation]] = {}
         for allocation in listing.allocations:
-            if attachment_of(allocation.key) is not None:
+            if attachment_of(allocation.key) is not None and not is_held(allocation):
                 attachments.setdefault(allocation.key, []).append(allocation)
         # A shared allocation is not listed under the keys of its containers.
         if any(allocation.shared for allocation in listing.allocations):
@@ -156,7 +157,7 @@ class VanishedPodDetector:
                 response = await self._ask(GetAllocations(key=key))
                 if not isinstance(response, Allocations):
                     return None
-                if response.allocations:
+                if response.allocations and not any(map(is_held, response.allocations)):
                     attachments[key] = list(response.allocations)
         return listing.allocations, attachments
 

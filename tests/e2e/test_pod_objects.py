@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from cni.traces import RESULTS
+from cni.virtual_machines import interface_for
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.pod_cluster import PodCluster
 from simulations.testbeds.installation import (
@@ -24,6 +25,8 @@ from support.alerts import firing, needs_promtool
 from support.kubelet import Kubelet
 from weaveipam.controller.pools.deletion import POOLS
 from weaveipam.kube.client import IPAM_CLAIMS, PODS, Client
+
+RED, BLUE = interface_for("red"), interface_for("blue")
 
 
 @pytest.mark.essential("pod annotations")
@@ -73,10 +76,10 @@ def test_a_duplicate_ip_pages_but_a_live_migration_does_not(
 
         claimed = json.dumps([{"name": "default", "ipam-claim-reference": "vm.pod"}])
         machine = {"kubevirt.io/domain": "vm", "v1.multus-cni.io/default-network": claimed}
-        address = source.run("launcher-1", annotations=machine)
-        assert address == target.run("launcher-2", annotations=machine)
-        source.set_status("launcher-1", address)
-        target.set_status("launcher-2", address)
+        address = source.run("virt-launcher-vm-bbbbb", annotations=machine)
+        assert address == target.run("virt-launcher-vm-ccccc", annotations=machine)
+        source.set_status("virt-launcher-vm-bbbbb", address)
+        target.set_status("virt-launcher-vm-ccccc", address)
         target.report("unknown", "10.32.99.1")
         assert alerts_after("unknown") == {"WeaveipamClusterProblem": "warning"}
         target.delete("unknown")
@@ -222,7 +225,7 @@ class Claims:
     def create(self, name: str) -> None:
         """Create a claim."""
         kind = {"apiVersion": IPAM_CLAIMS.api_version, "kind": IPAM_CLAIMS.name}
-        claim = {**kind, "metadata": {"name": name}, "spec": {"network": "blue", "interface": "net2"}}
+        claim = {**kind, "metadata": {"name": name}, "spec": {"network": "blue", "interface": BLUE}}
         self.source.cluster.administer(lambda client: client.create(IPAM_CLAIMS, claim, "default"))
 
     def delete(self, name: str) -> None:
@@ -248,24 +251,27 @@ class Claims:
 def claim(claims: Claims) -> None:
     """A machine migrates and restarts, and its claim is deleted while no controller runs."""
     source, target = claims.source, claims.target
-    networks = [{"name": "red"}, {"name": "blue", "ipam-claim-reference": "vm1.blue"}]
+    networks = [
+        {"name": "red", "interface": RED},
+        {"name": "blue", "interface": BLUE, "ipam-claim-reference": "vm1.blue"},
+    ]
     secondary = {"k8s.v1.cni.cncf.io/networks": json.dumps(networks), "kubevirt.io/domain": "vm1"}
     first = [{"name": "default", "ipam-claim-reference": "vm2.pod"}]
     primary = {"v1.multus-cni.io/default-network": json.dumps(first)}
     claims.create("vm1.blue")
-    before = source.create("launcher-1", annotations=secondary)
-    address = source.call("ADD", "launcher-1", before, "net2")
-    assert address != source.call("ADD", "launcher-1", before, "net1"), "it has no claim"
-    claims.wait_status("vm1.blue", address, "launcher-1")
+    before = source.create("virt-launcher-vm1-bbbbb", annotations=secondary)
+    address = source.call("ADD", "virt-launcher-vm1-bbbbb", before, BLUE)
+    assert address != source.call("ADD", "virt-launcher-vm1-bbbbb", before, RED), "it has no claim"
+    claims.wait_status("vm1.blue", address, "virt-launcher-vm1-bbbbb")
 
-    after = target.create("launcher-2", annotations=secondary)
-    assert address == target.call("ADD", "launcher-2", after, "net2"), "the machine migrates"
-    claims.wait_status("vm1.blue", address, "launcher-2")
-    source.call("DEL", "launcher-1", before, "net2")
-    target.call("DEL", "launcher-2", after, "net2")
-    again = source.create("launcher-3", annotations=secondary)
-    assert address == source.call("ADD", "launcher-3", again, "net2"), "the machine starts again"
-    source.call("DEL", "launcher-3", again, "net2")
+    after = target.create("virt-launcher-vm1-ccccc", annotations=secondary)
+    assert address == target.call("ADD", "virt-launcher-vm1-ccccc", after, BLUE), "the machine migrates"
+    claims.wait_status("vm1.blue", address, "virt-launcher-vm1-ccccc")
+    source.call("DEL", "virt-launcher-vm1-bbbbb", before, BLUE)
+    target.call("DEL", "virt-launcher-vm1-ccccc", after, BLUE)
+    again = source.create("virt-launcher-vm1-ddddd", annotations=secondary)
+    assert address == source.call("ADD", "virt-launcher-vm1-ddddd", again, BLUE), "the machine starts again"
+    source.call("DEL", "virt-launcher-vm1-ddddd", again, BLUE)
 
     uid = target.create("launcher-4", annotations=primary)
     address = target.call("ADD", "launcher-4", uid)
@@ -286,14 +292,19 @@ def claim(claims: Claims) -> None:
 def lose_node(claims: Claims) -> None:
     """The node of a machine breaks. The machine starts on another one with its address."""
     source, target = claims.source, claims.target
-    networks = [{"name": "blue", "ipam-claim-reference": "vm3.blue"}]
+    networks = [{"name": "blue", "interface": BLUE, "ipam-claim-reference": "vm3.blue"}]
     annotations = {"k8s.v1.cni.cncf.io/networks": json.dumps(networks), "kubevirt.io/domain": "vm3"}
     claims.create("vm3.blue")
-    address = target.call("ADD", "broken", target.create("broken", annotations=annotations), "net1")
-    claims.wait_status("vm3.blue", address, "broken")
+    address = target.call(
+        "ADD",
+        "virt-launcher-vm3-bbbbb",
+        target.create("virt-launcher-vm3-bbbbb", annotations=annotations),
+        BLUE,
+    )
+    claims.wait_status("vm3.blue", address, "virt-launcher-vm3-bbbbb")
     target.daemon.kill()
     remove = ("peer", "remove", target.daemon.name, "--survivors", source.daemon.name)
     source.wait(lambda: source.daemon.run(*remove).returncode == 0)  # it is refused for a moment
-    uid = source.create("healed", annotations=annotations)
-    assert address == source.call("ADD", "healed", uid, "net1")
-    claims.wait_status("vm3.blue", address, "healed")
+    uid = source.create("virt-launcher-vm3-ccccc", annotations=annotations)
+    assert address == source.call("ADD", "virt-launcher-vm3-ccccc", uid, BLUE)
+    claims.wait_status("vm3.blue", address, "virt-launcher-vm3-ccccc")

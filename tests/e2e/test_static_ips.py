@@ -24,7 +24,7 @@ def add(program: Path, daemon: Daemon, netns: Path, address: str) -> None:
 
 
 def test_the_error_names_the_holder(trio: Cluster, program: Path, tmp_path: Path) -> None:
-    """The error names the holder on any node, and advises `Recreate` only if the holder is a pod."""
+    """The error names the holder on any node, and advises `Recreate` for a pod and `sticky` for a VM."""
     a, b = trio.daemons["a"], trio.daemons["b"]
     add(program, a, tmp_path / "old", "10.32.0.50")
     forks.run("--socket", a.socket, "claim", "--key", "vm", "10.32.0.51")
@@ -34,6 +34,12 @@ def test_the_error_names_the_holder(trio: Cluster, program: Path, tmp_path: Path
             add(program, daemon, tmp_path / "new", "10.32.0.50")
         with pytest.raises(PluginError, match="in use by key vm at a; Request another address"):
             add(program, daemon, tmp_path / "new", "10.32.0.51")
+
+    add(program, a, tmp_path / "virt-launcher-db-bcdfg", "10.32.0.52")
+    with pytest.raises(PluginError, match=r"virt-launcher-db-bcdfg at a; .*migrating.*weaveipam.io/sticky"):
+        add(program, b, tmp_path / "virt-launcher-db-hjklm", "10.32.0.52")
+    with pytest.raises(PluginError, match="virt-launcher-db-bcdfg at a; Request another address"):
+        add(program, b, tmp_path / "virt-launcher-web-hjklm", "10.32.0.52")
 
 
 def test_release_warns_of_a_running_pod(trio: Cluster, program: Path, tmp_path: Path) -> None:

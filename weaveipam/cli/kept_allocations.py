@@ -17,7 +17,7 @@ from weaveipam.cli.common import Failure, ask, note
 from weaveipam.cli.output import print_progress
 from weaveipam.client import api
 from weaveipam.client.silent_members import names_of, short_names
-from weaveipam.core.protocol.values import KEPT_FROM_LABEL, MANAGED_BY_LABEL
+from weaveipam.core.protocol.values import GUEST_LABEL, KEPT_FROM_LABEL, MANAGED_BY_LABEL
 
 if TYPE_CHECKING:
     from weaveipam.client import responses
@@ -47,7 +47,8 @@ def release_kept(names: Sequence[str]) -> None:
     """
     Releases the durable allocations of removed daemons, unless a client has requested them again.
 
-    The controller's allocations are skipped, because they are released with their Kubernetes objects.
+    Those of the controller and of migrated virtual machines are skipped, because they are released with their
+    Kubernetes objects.
 
     Raises:
         Failure: a member that may have some of the allocations did not respond.
@@ -58,7 +59,7 @@ def release_kept(names: Sequence[str]) -> None:
         kept = [
             allocation
             for allocation in listing["allocations"]
-            if MANAGED_BY_LABEL not in allocation["labels"]
+            if allocation["labels"].keys().isdisjoint({MANAGED_BY_LABEL, GUEST_LABEL})
         ]
         for count, allocation in enumerate(kept, 1):
             _require_complete(

@@ -15,7 +15,7 @@ NETWORKS = "k8s.v1.cni.cncf.io/networks"
 NETWORK_STATUS = "k8s.v1.cni.cncf.io/network-status"
 """The annotation in which Multus reports the addresses of all of a pod's interfaces."""
 
-_TERMINAL_PHASES = ("Succeeded", "Failed")
+TERMINAL_PHASES = ("Succeeded", "Failed")
 """The phases in which a pod's status still shows addresses that the pod no longer has."""
 
 
@@ -48,13 +48,13 @@ def may_have_sandbox(pod: Object) -> bool:
     has_sandbox = condition_of(pod, "PodReadyToStartContainers").get("status")
     # A pod with a duplicate IP often crashes, and keeps its sandbox while its containers are restarted.
     restarts = has_sandbox == "True" and (pod.get("spec") or {}).get("restartPolicy") == "Always"
-    is_ending = status.get("phase") in _TERMINAL_PHASES or (has_exited and not restarts)
+    is_ending = status.get("phase") in TERMINAL_PHASES or (has_exited and not restarts)
     return has_sandbox != "False" and not is_ending
 
 
 def addresses_of(pod: Object) -> list[PodAddress]:
     """Returns the addresses that a pod uses. Terminated pods and `hostNetwork` pods have none."""
-    if pod["spec"].get("hostNetwork") or pod["status"].get("phase") in _TERMINAL_PHASES:
+    if pod["spec"].get("hostNetwork") or pod["status"].get("phase") in TERMINAL_PHASES:
         return []
     metadata = pod["metadata"]
     name = f"{metadata['namespace']}/{metadata['name']}"

@@ -494,6 +494,12 @@ The only allocation label that survives a release.
 
 Its value is `NAMESPACE/POD`. It marks a sticky name whose lifetime is tied to that pod's StatefulSet.
 """
+GUEST_LABEL = "weaveipam.io/held-for-vm"
+"""
+The label of a deleted pod's allocation that the guest of a migrated virtual machine may still use.
+
+A repeated request can add it. Its value identifies the VM's instance, and when the pod was created.
+"""
 INTERFACE_LABEL = "weaveipam.io/interface"
 """The label in which an idle sticky name keeps `Allocation.interface`. The electors' replicas omit it."""
 KEPT_FROM_LABEL = "weaveipam.io/kept-from"

@@ -33,7 +33,7 @@ from weaveipam.kube.client import (
 )
 from weaveipam.kube.informer import Informer, Key, Source
 from weaveipam.kube.objects import condition_of
-from weaveipam.kube.pod_addresses import has_current_addresses
+from weaveipam.kube.pod_addresses import TERMINAL_PHASES, has_current_addresses
 from weaveipam.kube.watch import INITIAL_BACKOFF_S, MAX_BACKOFF_S
 from weaveipam.system.clock import Backoff
 
@@ -99,6 +99,10 @@ class Pod:
     """Whether a later pod can have the same name, as in a StatefulSet."""
     is_stateful: bool = False
     """Whether the pod belongs to a built-in (`apps/v1`) StatefulSet."""
+    created_at: str = ""
+    """When the pod was created, in RFC 3339 format."""
+    has_ended: bool = False
+    """Whether the pod has succeeded or failed, and so will never run again."""
 
     def has_uid(self, uid: str) -> bool:
         """Returns whether a container runtime may know the pod by this UID."""
@@ -237,6 +241,13 @@ class PodCache:
             ApiError, ConfigError: the request failed (see `Client`).
         """
         listing = await self.client.listing(PODS, fields=self._pods.source.fields, keep=_reduce_object)
+        return tuple(map(_parse_pod, listing.items))
+
+    async def list_namespace(self, namespace: str, *, labels: str = "", fields: str = "") -> tuple[Pod, ...]:
+        """Lists the matching pods of a namespace on all nodes. Raises the same errors as `list_pods`."""
+        listing = await self.client.listing(
+            PODS, namespace, labels=labels, fields=fields, keep=_reduce_object
+        )
         return tuple(map(_parse_pod, listing.items))
 
     async def find(self, namespace: str, name: str, uid: str = "") -> PodLookup:
@@ -384,6 +395,7 @@ def _reduce_object(item: Object) -> Object:
         "uid",
         "resourceVersion",
         "labels",
+        "creationTimestamp",
         "deletionTimestamp",
         "ownerReferences",
     )
@@ -395,6 +407,7 @@ def _reduce_object(item: Object) -> Object:
         "spec": {"hostNetwork": spec.get("hostNetwork", False)},
         "status": {"podIPs": status.get("podIPs") or []},
         "has_current_addresses": has_current_addresses(item),
+        "has_ended": status.get("phase") in TERMINAL_PHASES,
         "is_ready": condition_of(item, "Ready").get("status") == "True"
         and "deletionTimestamp" not in metadata,
         "calico": calico.environment_of(item),
@@ -417,6 +430,8 @@ def _parse_pod(item: Object) -> Pod:
         metadata.get("deletionTimestamp") or "",
         _has_stable_name(metadata),
         any((owner.get("apiVersion"), owner["kind"]) == ("apps/v1", "StatefulSet") for owner in owners),
+        metadata.get("creationTimestamp") or "",
+        item["has_ended"],
     )
 
 

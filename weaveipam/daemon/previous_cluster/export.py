@@ -24,6 +24,7 @@ from weaveipam.core.protocol import keys
 from weaveipam.core.protocol.codec import cluster_id
 from weaveipam.core.protocol.records import Born, ConfigRecord, Leased, Owned, PendingGrant, Record
 from weaveipam.core.protocol.values import (
+    GUEST_LABEL,
     MANAGED_BY_SERVICES,
     NAME_CHARACTERS_MAX,
     STATEFUL_POD_LABEL,
@@ -136,6 +137,7 @@ def _surviving_part(allocation: Allocation) -> Allocation | None:
         or allocation.name.startswith(keys.CLAIM)
         or MANAGED_BY_SERVICES in allocation.labels
         or STATEFUL_POD_LABEL in dict(allocation.labels)
+        or GUEST_LABEL in dict(allocation.labels)
     )
     if belongs_to_kubernetes or not allocation.client_addresses:
         return None

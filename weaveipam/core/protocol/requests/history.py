@@ -12,7 +12,7 @@ from typing import Annotated, NamedTuple
 
 from ring.address import Family
 from ring.limits import Address, Between
-from weaveipam.core.protocol.values import UNCONFIRMED, Allocation, Endpoint
+from weaveipam.core.protocol.values import GUEST_LABEL, LABELS_MAX, UNCONFIRMED, Allocation, Endpoint
 
 ENDED_MAX = 100
 """The most ended allocations in one member's response."""
@@ -135,9 +135,13 @@ def labels_after_repeat(
     Returns the labels that an allocation has after its request has been repeated.
 
     The request confirms that the allocation is in use, and the other labels normally stay unchanged. Docker
-    containers are the exception, because their name and MAC address are known only after they have started.
+    containers are an exception, because their name and MAC address are known only after they have started.
+    The other exception is `GUEST_LABEL`, which a pod's allocation gets when the pod is deleted.
     """
     is_container = allocation.key.startswith(DOCKER_PREFIX) and MAC_LABEL in dict(allocation.labels)
     if is_container and {CONTAINER_LABEL, MAC_LABEL} <= dict(requested).keys():
         return tuple(sorted(requested))
-    return tuple(label for label in allocation.labels if label != UNCONFIRMED)
+    labels = tuple(label for label in allocation.labels if label != UNCONFIRMED)
+    if GUEST_LABEL in dict(requested) and GUEST_LABEL not in dict(labels) and len(labels) < LABELS_MAX:
+        return tuple(sorted((*labels, (GUEST_LABEL, dict(requested)[GUEST_LABEL]))))
+    return labels

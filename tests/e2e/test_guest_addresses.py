@@ -1,0 +1,216 @@
+"""Virtual machines migrate between real daemons, in pods of a real API server that imitate KubeVirt's."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import time
+import uuid
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import pytest
+
+from cni.install import program_path
+from cni.sandboxes import NAME as SANDBOXES
+from cni.traces import BOOT_ID
+from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.hosts.pod_cluster import PodCluster
+from simulations.testbeds.installation import install
+from simulations.testbeds.waiting import wait_until
+from support.kubelet import Kubelet
+from weaveipam.kube.client import EVENTS, PODS
+
+pytestmark = [pytest.mark.slow, pytest.mark.root]
+
+BLUE = "pod16477688c0e"
+"""The interface of the network that a virtual machine calls `blue`."""
+LONG = "database-of-the-accounting-department-in-the-north"
+
+
+@dataclass
+class Launcher:
+    """A pod of a virtual machine, with its addresses on the pod network and on `blue`."""
+
+    node: Kubelet
+    name: str
+    uid: str
+    primary: str
+    address: str
+
+    def end(self, *, calls_del: bool = True) -> None:
+        """Removes the sandbox, and then reports that the pod has completed, as a kubelet does."""
+        for interface in (BLUE, "eth0") if calls_del else ():
+            assert not self.node.call("DEL", self.name, self.uid, interface)
+        status = {"status": {"phase": "Succeeded"}}
+        self.node.cluster.administer(lambda api: api.patch(PODS, self.name, status, "default", part="status"))
+
+    def delete(self) -> None:
+        """Deletes the completed pod, as KubeVirt does after five more migrations."""
+        self.node.cluster.administer(lambda api: api.delete(PODS, self.name, "default"))
+
+
+class Instance:
+    """A virtual machine from its start to its stop."""
+
+    def __init__(self, name: str, annotations: dict[str, str] | None = None) -> None:
+        networks = json.dumps([{"name": "vlan7", "namespace": "default", "interface": BLUE}])
+        self._annotations = {"kubevirt.io/domain": name, "k8s.v1.cni.cncf.io/networks": networks}
+        self._annotations |= annotations or {}
+        self._labels = {"kubevirt.io": "virt-launcher", "kubevirt.io/created-by": str(uuid.uuid4())}
+        self._prefix = f"virt-launcher-{name}-"
+
+    def launch(self, node: Kubelet) -> Launcher:
+        """Starts the first pod, or the target pod of a migration."""
+        name = self._prefix[:58] + uuid.uuid4().hex[:5]
+        uid = node.create(name, labels=self._labels, annotations=self._annotations, generateName=self._prefix)
+        self._labels["kubevirt.io/migrationJobUID"] = str(uuid.uuid4())
+        primary, address = (node.call("ADD", name, uid, it).partition("/")[0] for it in ("eth0", BLUE))
+        assert address.startswith("10."), address
+        return Launcher(node, name, uid, primary, address)
+
+
+@pytest.fixture
+def nodes(own_api_server: ApiServer, tmp_path: Path) -> Iterator[tuple[Kubelet, Kubelet]]:
+    """Two nodes whose daemons have formed a cluster."""
+    with PodCluster(tmp_path, own_api_server.kubeconfig, 2) as cluster:
+        one, two = (Kubelet(cluster, name) for name in cluster.daemons)
+        cluster.administer(lambda client: install(client, {"node-1": cluster.addresses["node-1"]}))
+        two.daemon.plan = replace(two.daemon.plan, join=(one.daemon.plan.place.advertise,))
+        for node in (one, two):
+            node.daemon.start()
+            node.daemon.wait_ready()
+        yield one, two
+
+
+def allocated(node: Kubelet) -> set[str]:
+    """The addresses that pods have, or had, on a node."""
+    allocations = node.daemon.ask("GET", "/v1/allocations")
+    return {it["addresses"][0]["range"].partition("/")[0] for it in allocations if "pod" in it["labels"]}
+
+
+def wait(node: Kubelet, holds: Callable[[], object]) -> None:
+    """Waits until a condition is true. A failure shows the daemon's log."""
+    wait_until(holds, details=node.daemon.log_tail)
+
+
+def settle(node: Kubelet) -> None:
+    """Waits for a whole check of a node's held addresses, by stopping other virtual machines there."""
+
+    def start_and_stop() -> None:
+        marker = Instance("marker").launch(node)
+        marker.end()
+        wait(node, lambda: marker.address not in allocated(node))
+
+    start_and_stop()
+    start_and_stop()  # by now, the check that released the first one has ended
+
+
+def collect_garbage(node: Kubelet) -> None:
+    """Calls GC as a runtime that has no containers."""
+    config = {"cniVersion": "1.1.0", "name": "net", "type": "bridge", "ipam": {"type": "weaveipam"}}
+    environ = {"CNI_COMMAND": "GC", "CNI_PATH": "/", "WEAVEIPAM_CNI_SOCKET": str(node.daemon.cni_socket)}
+    text = json.dumps({**config, "cni.dev/valid-attachments": []})
+    subprocess.run([program_path()], input=text.encode(), env=environ, check=True)
+
+
+def test_a_guest_keeps_its_addresses_until_it_stops(nodes: tuple[Kubelet, Kubelet]) -> None:
+    """The address of each pod that has had the guest stays allocated while it runs, and no other does."""
+    one, two = nodes
+    neighbour, machine = Instance(f"{LONG}-2"), Instance(f"{LONG}-1")  # their pods' names are alike
+    first = machine.launch(one)
+    second = machine.launch(two)
+    first.end()
+    first.delete()
+    time.sleep(1.0)  # creation times have whole seconds
+    failed = machine.launch(one)
+    failed.end()
+    settle(one)
+    assert {first.address} == allocated(one)
+
+    third = machine.launch(one)
+    two.daemon.kill()
+    second.end()  # the plugin spools the DEL
+    two.daemon.start()
+    two.daemon.wait_ready()
+    settle(two)
+    collect_garbage(two)
+    wait(two, lambda: allocated(two) == {second.address})
+    assert {first.address, third.address, third.primary} == allocated(one)
+    assert "[]" == two.daemon.run("check", "--all", "-o", "json").stdout.strip()
+
+    others = [neighbour.launch(two), neighbour.launch(two), Instance(f"{LONG}-1").launch(two)]
+    third.end()
+    wait(one, lambda: not allocated(one))
+    wait(two, lambda: allocated(two) == {address for it in others for address in (it.address, it.primary)})
+
+    bridged = Instance("bridged", {"kubevirt.io/allow-pod-bridge-network-live-migration": ""})
+    source, _ = bridged.launch(one), bridged.launch(two)
+    source.end(calls_del=False)
+    collect_garbage(one)
+    settle(one)
+    assert {source.address, source.primary} == allocated(one)
+
+
+@pytest.mark.parametrize("how", ["leaves", "is removed"])
+def test_a_guest_outlives_its_first_node(nodes: tuple[Kubelet, Kubelet], how: str) -> None:
+    """Another daemon takes over the address of a drained node's guest, and releases it after the stop."""
+    one, two = nodes
+    machine = Instance("db")
+    source, target = machine.launch(two), machine.launch(one)
+    source.end()
+    if how == "leaves":
+        left = two.daemon.run("leave")
+        assert 0 == left.returncode, left.stderr
+    else:
+        replicas = f"/v1/cluster/replicas?node={two.daemon.name}"
+        wait(one, lambda: any(source.name in it["key"] for it in one.daemon.ask("GET", replicas)))
+        two.daemon.kill()
+        remove = ("peer", "remove", two.daemon.name, "--survivors", one.daemon.name, "--release-durable")
+        wait(one, lambda: one.daemon.run(*remove).returncode == 0)  # it is refused for a moment
+    wait(one, lambda: source.address in allocated(one))
+    settle(one)
+    assert {source.address, target.address, target.primary} == allocated(one)
+
+    target.end()
+    wait(one, lambda: not allocated(one))
+
+
+def test_a_guest_outlives_a_reboot_of_its_first_node(nodes: tuple[Kubelet, Kubelet]) -> None:
+    """A reboot before the DEL releases no guest's address, even if the pool serves no new pod any more."""
+    one, two = nodes
+    machine = Instance("db")
+    source, target, _ = machine.launch(one), machine.launch(two), Instance("crashed").launch(one)
+    rules = ("--manual", "--restricted", "--namespace-selector", "team=other", "--drain")
+    changed = one.daemon.run("pool", "change", "pods", *rules)
+    assert 0 == changed.returncode, changed.stderr
+
+    one.daemon.kill()
+    source.end(calls_del=False)
+    (file,) = one.daemon.plan.directory.rglob(SANDBOXES)
+    file.write_text(file.read_text().replace(BOOT_ID.read_text().strip(), "earlier"))
+    one.daemon.start()
+    one.daemon.wait_ready()
+    wait(one, lambda: allocated(one) == {source.address})
+
+    target.end()
+    wait(one, lambda: not allocated(one))
+
+
+def test_annotations_name_the_network(nodes: tuple[Kubelet, Kubelet]) -> None:
+    """`sticky` works under the network's name for a VM with a long name, and `net1` causes a warning."""
+    one, two = nodes
+    machine = Instance(LONG, {"blue.weaveipam.io/sticky": "true", "net1.weaveipam.io/pools": "missing"})
+    source, target = machine.launch(one), machine.launch(two)
+
+    assert source.address == target.address
+    assert source.primary != target.primary
+
+    def warnings() -> list[str]:
+        events = one.cluster.administer(lambda api: api.listing(EVENTS, "default")).items
+        return [it["message"] for it in events if it["involvedObject"]["name"] == source.name]
+
+    wait(one, warnings)
+    (warning,) = warnings()
+    assert "net1.weaveipam.io/pools has no effect" in warning

@@ -457,7 +457,7 @@ DEFECTS = (
         "A statement of the present owner counts whatever its token: an old packet takes a change back.",
         Mutation(_wins, "new[2:] > old[2:]", "new[2:] > old[2:] or new.author == old.owner"),
         caught_by="ownership convergence uniqueness",
-        seed=2,
+        seed=17,
     ),
     defect(
         "merge-prefers-older",

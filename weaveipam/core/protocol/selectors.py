@@ -49,6 +49,13 @@ class Operator(IntEnum):
     LESS = 6
 
 
+KUBERNETES_OPERATORS = {
+    "In": Operator.IN,
+    "NotIn": Operator.NOT_IN,
+    "Exists": Operator.EXISTS,
+    "DoesNotExist": Operator.ABSENT,
+}
+"""The operators of `matchExpressions`, by name."""
 _BINARY = {
     "=": Operator.IN,
     "==": Operator.IN,

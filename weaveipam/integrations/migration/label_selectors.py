@@ -9,16 +9,16 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 
-from weaveipam.core.protocol.selectors import Operator, Requirement, Selector, key_problem, value_problem
+from weaveipam.core.protocol.selectors import (
+    KUBERNETES_OPERATORS,
+    Operator,
+    Requirement,
+    Selector,
+    key_problem,
+    value_problem,
+)
 from weaveipam.integrations.migration.cluster import Object, list_field, mapping_field
 from weaveipam.integrations.migration.entries import FormatError, quote_short
-
-_OPERATORS = {
-    "In": Operator.IN,
-    "NotIn": Operator.NOT_IN,
-    "Exists": Operator.EXISTS,
-    "DoesNotExist": Operator.ABSENT,
-}
 
 
 class LabelIndex:
@@ -108,11 +108,11 @@ def _parse_selector(entry: object) -> Selector:
         _requirement(key, Operator.IN, [value]) for key, value in mapping_field(entry, "matchLabels").items()
     }
     for expression in list_field(entry, "matchExpressions"):
-        if not isinstance(expression, Mapping) or str(expression.get("operator")) not in _OPERATORS:
+        if not isinstance(expression, Mapping) or str(expression.get("operator")) not in KUBERNETES_OPERATORS:
             raise FormatError(
-                f"expected an operator of {', '.join(_OPERATORS)} in {quote_short(str(expression))}"
+                f"expected an operator of {', '.join(KUBERNETES_OPERATORS)} in {quote_short(str(expression))}"
             )
-        operator = _OPERATORS[expression["operator"]]
+        operator = KUBERNETES_OPERATORS[expression["operator"]]
         requirements.add(
             _requirement(str(expression.get("key", "")), operator, list_field(expression, "values"))
         )

@@ -9,6 +9,7 @@ from ipaddress import ip_interface
 from typing import Any
 
 from weaveipam.core.protocol.selectors import (
+    KUBERNETES_OPERATORS,
     Operator,
     Requirement,
     Selector,
@@ -35,12 +36,6 @@ LABELS_MAX = 32
 TEXT_CHARACTERS_MAX = 253
 FREE_TEXTS_CHARACTERS_MAX = 500
 """The maximum length of the result of `encode_free_text_labels`, which is stored in up to 13 labels."""
-_OPERATORS = {
-    "In": Operator.IN,
-    "NotIn": Operator.NOT_IN,
-    "Exists": Operator.EXISTS,
-    "DoesNotExist": Operator.ABSENT,
-}
 
 
 def invalid(detail: str) -> PlanError:
@@ -171,10 +166,10 @@ class DocumentFields:
     def requirement(self) -> Requirement:
         """Parses this mapping as an entry of `matchExpressions`."""
         self.allow_only("key", "operator", "values")
-        operator, values = _OPERATORS.get(self.text("operator")), self._list("values")
+        operator, values = KUBERNETES_OPERATORS.get(self.text("operator")), self._list("values")
         if operator is None:
             raise self.field_error(
-                "operator", f"is {self.text('operator')!r}. Write one of {', '.join(_OPERATORS)}"
+                "operator", f"is {self.text('operator')!r}. Write one of {', '.join(KUBERNETES_OPERATORS)}"
             )
         if problem := key_problem(self.text("key")):
             raise self.field_error("key", f"is wrong: {problem}")

@@ -17,6 +17,7 @@ COPIES = DEPLOY / "helm" / "weaveipam" / "manifests"
 
 _PATTERNS = (
     "addon/*/*",
+    "bgp/*.yaml",
     "claims/*.yaml",
     "claims-webhook/*.yaml",
     "grpc/*.yaml",

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from weaveipam.kube.client import Kind
+
 BINARIES = CONTROLLER, SPEAKER = "metallb-controller", "metallb-speaker"
 NAMESPACE = "metallb-system"
 _PLURALS = {
@@ -17,6 +19,11 @@ _PLURALS = {
 def definitions() -> list[dict[str, Any]]:
     """Returns CRDs for MetalLB's kinds, without schemas."""
     return [_crd(kind, plural) for kind, plural in _PLURALS.items()]
+
+
+def kind_of(item: dict[str, Any]) -> Kind:
+    """Returns the resource type of one of MetalLB's objects."""
+    return Kind(_PLURALS[item["kind"]], *item["apiVersion"].split("/"))
 
 
 def layer2_pool(addresses: str) -> list[dict[str, Any]]:

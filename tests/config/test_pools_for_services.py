@@ -60,7 +60,7 @@ def test_earlier_releases_can_read_announcers() -> None:
 @pytest.mark.parametrize(
     ("change", "expected"),
     [
-        ({"services": "yes"}, "expected layer2, local, remote, auto"),
+        ({"services": "yes"}, "expected layer2, bgp, local, remote, auto"),
         ({"services": ""}, "serves no Services"),
         ({"pod_selector": "a=b"}, "Write service_selector"),
         ({"network": "other"}, "only pools of the network default"),

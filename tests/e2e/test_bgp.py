@@ -1,4 +1,4 @@
-"""The manual's configurations for BIRD and FRR-K8s export remote addresses to a router, which runs BIRD."""
+"""The manual's configuration for BIRD exports remote addresses to a router, which runs BIRD."""
 
 from __future__ import annotations
 
@@ -7,15 +7,12 @@ import re
 import shutil
 import socket
 import subprocess
-import tempfile
-import textwrap
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
 import pytest
-import yaml
 
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.announcing_cluster import AnnouncingCluster
@@ -25,7 +22,6 @@ from weaveipam.kube.service_status import SERVICES, Announced
 
 HOME = Path(__file__).parents[2]
 BIRD = shutil.which("bird", path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin")
-FRR = Path("/usr/lib/frr")
 ADDRESSES = ("198.51.100.7", "2001:db8:1::7")
 HOSTS = {
     "192.0.2.11": "172.30.0.1",
@@ -72,52 +68,6 @@ def bird(namespace: str | None, text: str, file: Path) -> Iterator[None]:
             process.kill()
 
 
-def frr_from_manual() -> str:
-    """The FRR configuration that the manual's FRRConfiguration amounts to, with this test's addresses."""
-    page = (HOME / "docs" / "services" / "frr-k8s.md").read_text()
-    (text,) = re.findall(r"```yaml\n(.*?)```", page, re.DOTALL)
-    _, configuration = yaml.safe_load_all(textwrap.dedent(text))
-    (router,) = configuration["spec"]["bgp"]["routers"]
-    (prefix,), (neighbor,) = router["prefixes"], router["neighbors"]
-    (allowed,), peer = neighbor["toAdvertise"]["allowed"]["prefixes"], HOSTS[neighbor["address"]]
-    return f"""
-        ip prefix-list advertised seq 1 permit {allowed}
-        route-map outgoing permit 1
-          match ip address prefix-list advertised
-        route-map incoming deny 1
-        router bgp {router["asn"]}
-          no bgp ebgp-requires-policy
-          no bgp network import-check
-          no bgp default ipv4-unicast
-          bgp graceful-restart preserve-fw-state
-          neighbor {peer} remote-as {neighbor["asn"]}
-          neighbor {peer} timers {neighbor["keepaliveTime"].rstrip("s")} {neighbor["holdTime"].rstrip("s")}
-          address-family ipv4 unicast
-            neighbor {peer} activate
-            neighbor {peer} route-map incoming in
-            neighbor {peer} route-map outgoing out
-            network {prefix}
-    """
-
-
-@contextmanager
-def frr(cluster: AnnouncingCluster, text: str) -> Iterator[None]:
-    """Runs FRR on node-1. As in FRR-K8s, it listens on no BGP port."""
-    namespace = cluster.lab.place("node-1").namespace
-    assert namespace, "it must not change the routes of this machine"
-    with ExitStack() as stack:
-        directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        shutil.chown(directory, "frr")  # FRR drops its privileges, so it cannot enter pytest's directories
-        for name, content, options in (("zebra", "", []), ("bgpd", text, ["-p", "0"])):
-            (directory / name).write_text(content)
-            command = [str(FRR / name), "-f", f"{directory}/{name}", "-i", f"{directory}/{name}.pid"]
-            command += ["-z", f"{directory}/api", "--vty_socket", str(directory), "-P", "0", *options]
-            process = stack.enter_context(within(namespace, partial(subprocess.Popen, command)))
-            stack.callback(process.terminate)
-            cluster.wait((directory / "api").exists, "zebra listens")
-        yield
-
-
 def learned(cluster: AnnouncingCluster) -> set[str]:
     """The destinations of the router's BGP routes."""
     lists = (cluster.ip("client", family, "route", "show", "proto", "bird") for family in ("-4", "-6"))
@@ -148,23 +98,3 @@ def test_routes_come_and_go(own_api_server: ApiServer, tmp_path_factory: pytest.
         cluster.administer(lambda client: client.delete(SERVICES, "far", "default"))
         cluster.wait(lambda: not learned(cluster), "the routes are gone")
         assert not any(map(cluster.reach, ADDRESSES))
-
-
-@pytest.mark.nightly
-@pytest.mark.skipif(not (FRR / "bgpd").exists(), reason="FRR is missing: apt-get install frr")
-def test_frr_advertises_the_pool(own_api_server: ApiServer, tmp_path_factory: pytest.TempPathFactory) -> None:
-    """The router reaches a Service by a route for the whole pool, and drops it when the node fails."""
-    directory, address = tmp_path_factory.mktemp("frr"), ADDRESSES[0]
-    with (
-        AnnouncingCluster(directory, own_api_server.kubeconfig, 1, "test") as cluster,
-        bird(cluster.lab.place("client").namespace, ROUTER, directory / "router.conf"),
-    ):
-        cluster.allow(HOME / "deploy" / "services" / "node-rights.yaml")
-        cluster.start("node-1")
-        with frr(cluster, frr_from_manual()):
-            cluster.wait(lambda: learned(cluster) == {"198.51.100.0/24"}, "the route needs no Service")
-            cluster.add_service("far", [Announced(address, "remote")], ["node-1"])
-            assert cluster.wait(partial(cluster.reach, address), f"{address} answers") == "node-1"
-
-            cluster.drop_ip("node-1")
-            cluster.wait(lambda: not learned(cluster), "the hold time has expired")

@@ -240,7 +240,7 @@ CLUSTERS = {
     "frr-k8s-on-k0s": (
         [node(), daemon_set("kube-router"), daemon_set("frr-k8s", "quay.io/metallb/frr-k8s:v0.0.21")],
         ("services", 0),
-        ["Load balancers: not found", "kube-router"],
+        ["Load balancers: not found", "kube-router", "services.bgp.enabled=true"],
     ),
     "cilium-and-control-plane-vip": (
         [

@@ -327,6 +327,8 @@ def _responds(invocation: Invocation, pod: Pod) -> bool:
 
 # weaveipam.config.cluster_facts
 
+TEMPLATE_LABEL = "weaveipam.io/template"
+"""A label that no node has. An FRRConfiguration whose `nodeSelector` requires it is a BGP template."""
 EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
 """The label of the nodes that announce no Service address."""
 K3S_ARGUMENTS = "k3s.io/node-args"
@@ -824,6 +826,14 @@ class Cluster:
         return self._find_deployment("controller", "metallb")
 
     @cached_property
+    def frr_k8s_namespace(self) -> str:
+        """The namespace of FRR-K8s, or an empty string if it does not run."""
+        for item in self._daemon_sets:
+            if any("frr-k8s" in it["image"] for it in item["spec"]["template"]["spec"]["containers"]):
+                return str(item["metadata"]["namespace"])
+        return ""
+
+    @cached_property
     def purelb_allocator(self) -> str:
         """The Deployment of PureLB's allocator as `NAMESPACE/NAME`, unless it is stopped."""
         return self._find_deployment("allocator", "purelb")
@@ -1090,6 +1100,15 @@ def _choose_announcers(cluster: Cluster, plan: Plan) -> None:
         plan.values["services.announceFromControlPlane"] = True
 
 
+def _enable_bgp(cluster: Cluster, plan: Plan) -> None:
+    if namespace := cluster.frr_k8s_namespace:
+        plan.values |= {"services.bgp.enabled": True, "services.bgp.namespace": namespace}
+        plan.notes.append(
+            "FRR-K8s runs, so these values let weaveipam write FRRConfigurations for pools with `services: "
+            'bgp`. See "BGP with FRR-K8s" in the manual, or omit services.bgp.'
+        )
+
+
 def _name_migrations(cluster: Cluster, plan: Plan) -> None:
     for name in cluster.load_balancers:
         served, guide = f"LoadBalancer Services are served by {name}.", f'"{MIGRATIONS[name]}" in the manual.'
@@ -1156,6 +1175,7 @@ RULES: tuple[tuple[Callable[[Cluster, Plan], None], set[str]], ...] = (
     (_match_proxy_to_pods, {"pod-network", "services"}),
     (_require_strict_arp, {"services"}),
     (_choose_announcers, {"services"}),
+    (_enable_bgp, {"services"}),
     (_add_service_pool, {"services"}),
     (_name_migrations, {"services"}),
     (_name_servicelb_leftovers, {"services"}),

@@ -6,6 +6,8 @@ This module is part of the kubectl plugin's script, so it must run on Python 3.9
 
 from __future__ import annotations
 
+TEMPLATE_LABEL = "weaveipam.io/template"
+"""A label that no node has. An FRRConfiguration whose `nodeSelector` requires it is a BGP template."""
 EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
 """The label of the nodes that announce no Service address."""
 K3S_ARGUMENTS = "k3s.io/node-args"

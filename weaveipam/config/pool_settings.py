@@ -249,12 +249,13 @@ _SETTINGS = (
     Setting(
         "services",
         Type.TEXT,
-        "--services layer2|local|remote|auto|none",
+        "--services layer2|bgp|local|remote|auto|none",
         "Use the pool for LoadBalancer Services instead of pods. With layer2, one node responds to ARP and "
-        "NDP for each address. With local, that node also adds the address to its interface. Use remote for "
-        "routed addresses, or auto for local and remote ones. "
+        "NDP for each address. With bgp, nodes advertise it through FRR-K8s. local is like layer2, but adds "
+        "the address to an interface. Use remote with a BGP daemon on the hosts, or auto for local and "
+        "remote addresses. "
         "With none, Services get addresses that no node announces.",
-        choices=("layer2", "local", "remote", "auto", "none"),
+        choices=("layer2", "bgp", "local", "remote", "auto", "none"),
     ),
     Setting(
         "service_selector",

@@ -15,6 +15,7 @@ _NOT_FOR_SERVICES = ("dns", "routes", "vlan", "masquerade", "cooldown")
 """The settings that no Service notices. The controller requests specific addresses, without a cooldown."""
 _NOT_FOR_MODE = {
     "none": ("announcer_selector", "announcer_interfaces", "node_selector", "fast_failover"),
+    "bgp": ("announcer_interfaces", "fast_failover"),
     "remote": ("announcer_interfaces", "fast_failover"),
 }
 """The settings that a Service pool ignores in each mode."""

@@ -22,6 +22,7 @@ from weaveipam.core.decisions.pool_change import POOLS_MAX, RANGES_MAX, clashes
 from weaveipam.core.protocol.fields import codec_of
 from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.pool_labels import (
+    BGP_LABEL,
     LAYER2_LABEL,
     MASQUERADE_LABEL,
     SERVICES_LABEL,
@@ -125,6 +126,8 @@ def _fields(table: Table, current: Pool | None) -> dict[str, Any]:
     fields = {setting.attribute: setting.read(table) for setting in _SIMPLE_SETTINGS}
     # Earlier releases export the settings that they do not know as the labels that store them.
     fields |= {name: value for name, value in exported.items() if table.get(name) in (None, "", [])}
+    if exported.get("services") == "bgp":  # COMPAT(0.10.0, stored): exported as `none` with `BGP_LABEL`
+        fields["services"] = "bgp"
     _check_services(table, fields)
     _check_interfaces(table, fields["announcer_interfaces"])
     preallocated = _preallocated(table)
@@ -153,7 +156,9 @@ def _read_labels(table: Table) -> tuple[dict[str, Any], dict[str, str]]:
         table.reject("labels", f"{MASQUERADE_LABEL} is reserved. Write masquerade = true or false instead")
     if isinstance(mode := table.get("services"), str) and mode:
         labels[SERVICES_LABEL] = mode  # it determines which other labels are settings
-    return split_labels(labels)
+    settings, others = split_labels(labels)
+    others.pop(BGP_LABEL, None)  # the mode has been changed since 0.10.0 exported the pool
+    return settings, others
 
 
 def _check_services(table: Table, fields: Mapping[str, Any]) -> None:

@@ -309,9 +309,10 @@ class Client:
         response = await self._call("DELETE", kind.path(namespace, name), body=body)
         return response if response["metadata"].get("finalizers") else None
 
-    async def may(self, verb: str, kind: Kind, name: str = "") -> bool:
-        """Returns whether this client has a permission in all namespaces, like `kubectl auth can-i`."""
+    async def may(self, verb: str, kind: Kind, name: str = "", namespace: str = "") -> bool:
+        """Returns whether this client has a permission, by default in all namespaces."""
         attributes = {"verb": verb, "group": kind.group, "resource": kind.plural, "name": name}
+        attributes["namespace"] = namespace
         review = await self.create(_REVIEWS, {"spec": {"resourceAttributes": attributes}})
         return bool(review["status"]["allowed"])
 

@@ -44,7 +44,9 @@ RESERVED_BY_LINK = "reserved by the subnet"
 _UNPROXIED = ("service.kubernetes.io/service-proxy-name", "service.kubernetes.io/headless")
 """The labels that make kube-proxy ignore a Service."""
 
-Mode: TypeAlias = Literal["layer2", "local", "remote", "auto", "none"]
+Mode: TypeAlias = Literal["layer2", "bgp", "local", "remote", "auto", "none"]
+ROUTED_MODES = frozenset({"bgp", "remote"})
+"""The modes in which all eligible nodes announce an address, instead of one."""
 
 
 class Announcers(NamedTuple):
@@ -67,6 +69,7 @@ class Announced(NamedTuple):
     The announcement mode.
 
     - `layer2`: one node responds to ARP and NDP for the address, which is on no interface.
+    - `bgp`: all nodes advertise the address through FRR-K8s, and it is on no interface.
     - `local`: one node adds the address to an interface, and therefore responds to ARP and NDP for it.
     - `remote`: all nodes have the address, so that a BGP daemon can export it.
     - `auto`: `local` if the address is in one of the node's subnets, and otherwise `remote`.

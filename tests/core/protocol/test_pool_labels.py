@@ -26,10 +26,12 @@ EVERY_SERVICE_SETTING = {
     "announcer_interfaces": ["eth.*", "bond0"],
     "labels": {"z": "1", "a": "2"},
 }
-KEYS = ("services", "layer2", "manual", "restricted", "masquerade", "announcer-selector.0", "other")
+KEYS = ("services", "layer2", "bgp", "manual", "restricted", "masquerade", "announcer-selector.0", "other")
 LABELS = st.dictionaries(
     st.sampled_from([f"weaveipam.io/{key}" for key in KEYS]),
-    st.sampled_from(["true", "false", "", "local", "layer2", "later", "613d62", "613D62", "ff"]),
+    st.sampled_from(
+        ["true", "false", "", "local", "layer2", "none", "bgp", "later", "613d62", "613D62", "ff"]
+    ),
 )
 
 
@@ -74,3 +76,13 @@ def test_earlier_releases_keep_pods_out_of_a_service_pool(*, manual: bool) -> No
     assert pack(pool).manual
     assert parse_pool(exported) == unpack(pack(pool)) == pool
     assert pool_table(pool).get("manual", False) is manual
+
+
+def test_earlier_releases_read_bgp_as_none() -> None:
+    """They announce nothing, and their export has the mode as a label, until someone chooses another mode."""
+    pool = parse_pool(TABLE | {"services": "bgp"})
+    labels = dict(pack(pool).labels)
+
+    assert labels["weaveipam.io/services"] == "none"
+    assert parse_pool(TABLE | {"services": "none", "labels": labels}) == unpack(pack(pool)) == pool
+    assert parse_pool(TABLE | {"services": "remote", "labels": labels}) == replace(pool, services="remote")

@@ -11,7 +11,7 @@ import itertools
 import json
 import math
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from ipaddress import ip_address
 from typing import Any
 
@@ -19,7 +19,7 @@ from support.cluster import Cluster
 from support.virtual_host import GATEWAY, VirtualHost
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.findings import Problem
-from weaveipam.core.protocol.fitness import KUBE_PROXY
+from weaveipam.core.protocol.fitness import KUBE_PROXY, Fault
 from weaveipam.core.protocol.node_profile import Address, profile_from_document
 from weaveipam.core.protocol.requests.settings import SetProfile
 from weaveipam.core.protocol.requests.status import GetMembers, GetServicePools
@@ -56,6 +56,20 @@ class _Daemon:
     check_at: float = 0.0
 
 
+@dataclass
+class _Bgp:
+    """What the daemons exchange with FRR-K8s."""
+
+    advertised: dict[str, frozenset[str]] = field(default_factory=dict)
+    """The `bgp` addresses in each node's FRRConfiguration."""
+    withdrawals: int = 0
+    faults: dict[str, tuple[Fault, ...]] = field(default_factory=dict)
+
+    def advertise(self, name: str, addresses: frozenset[str]) -> None:
+        self.withdrawals += len(self.advertised.get(name, frozenset()) - addresses)
+        self.advertised[name] = addresses
+
+
 class Segment:
     """
     A network segment whose nodes are letters, which are also their first hardware addresses.
@@ -73,8 +87,7 @@ class Segment:
         fast: bool = False,
         mode: Mode = "layer2",
     ) -> None:
-        self.mode = mode
-        self.names = names
+        self.names, self.mode = names, mode
         self.addresses = {name: ip_address(f"10.0.0.{200 + at}") for at, name in enumerate(names)}
         """The address of the Service that started on each node."""
         self.endpoints = {name: name for name in names}
@@ -106,6 +119,7 @@ class Segment:
         """Nodes whose `weaveipam routes` gets no processor time."""
         self.speakers: dict[Address, str] = {}
         """The node on which another load balancer responds for each address."""
+        self.bgp = _Bgp()
         self.packets = dict.fromkeys([*names, ""], 0)
         """The number of node probes that each host has sent or responded to."""
         self.elections = self.publications = 0
@@ -234,7 +248,7 @@ class Segment:
         """Lets time pass."""
         until = self.cluster.now + seconds
         hosts = [host for name, host in self.hosts.items() if name not in self.stalled]
-        services = dict(self.endpoints), dict(self.changed), self.mode
+        services = dict(self.endpoints), dict(self.changed), self.mode, dict(self.bgp.faults)
         advance: Callable[..., None] = self.cluster.run
         while (now := self.cluster.now) < until:
             for host in self.hosts.values():
@@ -370,12 +384,15 @@ class Segment:
             proxies=[daemon.proxy.status],
             is_watching=name not in self.unwatching,
             is_cordoned=name in self.cordoned,
+            bgp_faults=self.bgp.faults.get(name, ()),
             members=self.cluster.answer(name, GetMembers(members.revision if members else None)),
-            pools=self.cluster.answer(name, GetServicePools()),
+            pools=replace(self.cluster.answer(name, GetServicePools()), labels=(("name", name),)),
         )
         outcome = daemon.election.step(daemon.inputs, now)
         daemon.elect_at = outcome.wake_at
         daemon.findings = outcome.findings
+        if outcome.advertising:
+            self.bgp.advertise(name, outcome.advertising.addresses)
         if announcer := self.hosts[name].announcer:
             announcer.note_version(daemon.election.table.version, now)
         self.elections += 1

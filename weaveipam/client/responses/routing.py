@@ -122,7 +122,7 @@ class Announcement(TypedDict):
     services: list[str]
     """The Services that use the address, as `NAMESPACE/NAME`."""
     mode: str
-    """`layer2`, `local` (layer 2, with the address on an interface) or `remote` (BGP)."""
+    """`layer2`, `bgp`, or one with the address on an interface: `local` (layer 2) or `remote` (BGP)."""
     node: str | None
     """The node that responds to ARP or NDP for a layer 2 address."""
     here: bool

@@ -17,6 +17,7 @@ from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.manager import Controller, Manager
 from weaveipam.controller.services.allocator import ServiceAllocator
 from weaveipam.controller.services.assignment import decide
+from weaveipam.controller.services.bgp_copies import delete_orphaned_copies
 from weaveipam.controller.services.fencing import Fence
 from weaveipam.controller.services.groups import IGNORED, GroupReconciler
 from weaveipam.controller.services.inventory import Inventory
@@ -71,6 +72,7 @@ async def _setup(controller: Controller, settings: ServiceSettings) -> None:
     members = MemberPoll(manager, (inventory.note_members, allocator.note_members))
     outages = Outages(queue.add)
     reconciler = ServiceReconciler(manager, settings, inventory, allocator, outages, queue.add)
+    delete_orphaned_copies(controller)
     await controller.synced()
     controller.watch(inventory.services, reconciler.observe, reconciler.deleted)
     controller.watch(inventory.services, queue.add)

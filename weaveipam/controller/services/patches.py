@@ -52,7 +52,7 @@ _CONDITIONS = (
 )
 BRAND = "PureLB"
 """The value of `ALLOCATED_BY`. PureLB recognizes no other value, and users must be able to switch back."""
-_POOL_TYPES = {"layer2": "local", "local": "local", "remote": "remote"}
+_POOL_TYPES = {"layer2": "local", "local": "local", "remote": "remote", "bgp": "remote"}
 """The value of PureLB's annotation `POOL_TYPE` for each mode that has one."""
 _ADDRESS_ANNOTATIONS = (ALLOCATED_BY, ALLOCATED_FROM, ALLOCATED_FOR, POOL_TYPE, SKIP_DAD, ANNOTATION)
 _PURELB_ANNOUNCING_PREFIX = "purelb.io/announcing"

@@ -28,6 +28,12 @@ If `true`, and `SERVICES_LABEL` is `local`, the pool's mode is `layer2`.
 
 COMPAT(0.6.0, stored): that release does not announce an unknown mode, but announces such a pool as `local`.
 """
+BGP_LABEL = "weaveipam.io/bgp"
+"""
+If `true`, and `SERVICES_LABEL` is `none`, the pool's mode is `bgp`.
+
+COMPAT(0.10.0, stored): that release assigns the addresses of such a pool, but does not announce them.
+"""
 MASQUERADE_LABEL = "weaveipam.io/masquerade"
 """The label that stores `Pool.masquerade`."""
 _DIGITS_PER_LABEL = 62
@@ -90,6 +96,8 @@ def _words(key: str) -> _Format:
 def _write_mode(mode: str) -> dict[str, str]:
     if mode == "layer2":
         return {SERVICES_LABEL: "local", LAYER2_LABEL: "true"}
+    if mode == "bgp":
+        return {SERVICES_LABEL: "none", BGP_LABEL: "true"}
     return {SERVICES_LABEL: mode}
 
 
@@ -97,6 +105,8 @@ def _read_mode(labels: Mapping[str, str]) -> str:
     mode = labels.get(SERVICES_LABEL, "")
     if mode == "local" and labels.get(LAYER2_LABEL) == "true":
         return "layer2"
+    if mode == "none" and labels.get(BGP_LABEL) == "true":
+        return "bgp"
     return mode
 
 

@@ -16,6 +16,7 @@ from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.daemon.check.cluster import (
     ClusterChecks,
 )
+from weaveipam.daemon.kubernetes.bgp.advertiser import Advertiser
 from weaveipam.daemon.kubernetes.bootstrap import Bootstrap
 from weaveipam.daemon.kubernetes.check.checker import Checker
 from weaveipam.daemon.kubernetes.ledger_writer import LedgerWriter
@@ -98,18 +99,21 @@ async def start_kubernetes(
     )
     services.calico = lambda: _calico_detections(node, pods)
     node.on_change = pods.on_change = services.wake
+    bgp = Advertiser(client, config.name, services.wake)
+    services.advertise, services.bgp_faults = bgp.advertise, lambda: bgp.health.faults
     advertised.is_service_address = services.has
     checker = Checker(client, keys, ask, services.announcing, refreshes_fast=config.preset == "test")
     stack.callback(checker.close)
     ledger = LedgerWriter(client, config.name, ask)
     run_in_background(stack, pods.follow(), "pods of kubernetes")
     run_in_background(stack, services.follow(), "services of kubernetes")
+    run_in_background(stack, bgp.run(), "bgp")
 
     def findings() -> list[Problem]:
         problems = addresses_in_pools(node.addresses, advertised.endpoint.host, config.socket)
         if ports := pods.crio_ports():
             problems += host_port_conflicts(config.name, ports, services.held())
-        return problems + services.findings()
+        return [*problems, *services.findings(), *bgp.health.findings]
 
     def tasks() -> dict[str, Work]:
         return {

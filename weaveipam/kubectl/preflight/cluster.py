@@ -308,6 +308,14 @@ class Cluster:
         return self._find_deployment("controller", "metallb")
 
     @cached_property
+    def frr_k8s_namespace(self) -> str:
+        """The namespace of FRR-K8s, or an empty string if it does not run."""
+        for item in self._daemon_sets:
+            if any("frr-k8s" in it["image"] for it in item["spec"]["template"]["spec"]["containers"]):
+                return str(item["metadata"]["namespace"])
+        return ""
+
+    @cached_property
     def purelb_allocator(self) -> str:
         """The Deployment of PureLB's allocator as `NAMESPACE/NAME`, unless it is stopped."""
         return self._find_deployment("allocator", "purelb")

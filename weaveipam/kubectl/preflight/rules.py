@@ -205,6 +205,15 @@ def _choose_announcers(cluster: Cluster, plan: Plan) -> None:
         plan.values["services.announceFromControlPlane"] = True
 
 
+def _enable_bgp(cluster: Cluster, plan: Plan) -> None:
+    if namespace := cluster.frr_k8s_namespace:
+        plan.values |= {"services.bgp.enabled": True, "services.bgp.namespace": namespace}
+        plan.notes.append(
+            "FRR-K8s runs, so these values let weaveipam write FRRConfigurations for pools with `services: "
+            'bgp`. See "BGP with FRR-K8s" in the manual, or omit services.bgp.'
+        )
+
+
 def _name_migrations(cluster: Cluster, plan: Plan) -> None:
     for name in cluster.load_balancers:
         served, guide = f"LoadBalancer Services are served by {name}.", f'"{MIGRATIONS[name]}" in the manual.'
@@ -271,6 +280,7 @@ RULES: tuple[tuple[Callable[[Cluster, Plan], None], set[str]], ...] = (
     (_match_proxy_to_pods, {"pod-network", "services"}),
     (_require_strict_arp, {"services"}),
     (_choose_announcers, {"services"}),
+    (_enable_bgp, {"services"}),
     (_add_service_pool, {"services"}),
     (_name_migrations, {"services"}),
     (_name_servicelb_leftovers, {"services"}),

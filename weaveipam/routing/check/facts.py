@@ -58,6 +58,7 @@ def read_facts(
         peers = _peer_routes(netlink, view)
         addresses = read_addresses(netlink)
         present = {*responding, *(it.assigned.interface.ip for it in addresses if it.is_service)}
+        present.update(it.address for it in choices.values() if it.mode == "bgp" and it.here)
         held = _held_services(netlink, present, choices)
         rp_filter_remedies = _rp_filter_remedies(netlink, addresses, held)
     ipvs = next((index for index, name in socket.if_nameindex() if name == IPVS_DEVICE), None)
@@ -106,7 +107,7 @@ def _add_forwarding(facts: Facts, to_pods: set[str], choices: Mapping[Address, C
     to_clients = {
         name
         for address, name in blocked.items()
-        if isinstance(address, IPv4Address) and not facts.ipvs_ports and choices[address].mode != "remote"
+        if isinstance(address, IPv4Address) and not facts.ipvs_ports and not choices[address].is_routed
     }
     devices = [name for name in to_pods | to_clients if _forwards(4, "all") and not _forwards(4, name)]
     # For its own pod network, this process enables the host's forwarding itself.
@@ -166,7 +167,7 @@ def _ipvs_answers_arp(addresses: Sequence[AddressEntry], proxied: Iterable[Choic
     kube-proxy's `strictARP` prevents that by setting `arp_ignore`. `remote` (BGP) addresses and IPv6
     addresses do not need the setting.
     """
-    local = [it.address for it in proxied if isinstance(it.address, IPv4Address) and it.mode != "remote"]
+    local = [it.address for it in proxied if isinstance(it.address, IPv4Address) and not it.is_routed]
     if not local:
         return False
     subnets = (it.assigned for it in addresses if it.header.has_neighbours and not it.is_service)
@@ -177,11 +178,11 @@ def _ipvs_answers_arp(addresses: Sequence[AddressEntry], proxied: Iterable[Choic
 def _held_services(
     netlink: Netlink, present: Collection[Address], choices: Mapping[Address, Choice]
 ) -> dict[Address, Device]:
-    """Returns the Service addresses that the kernel holds, each with the device of its clients."""
+    """Returns the Service addresses that this host serves, each with the device of its clients."""
     devices = {name: Device(name, index) for index, name in socket.if_nameindex()}
     uplinks = {version: look_up(netlink, client).device.name for version, client in FAR_CLIENTS.items()}
     names = {
-        address: uplinks[address.version] if choice.mode == "remote" else choice.device or ""
+        address: uplinks[address.version] if choice.is_routed else choice.device or ""
         for address, choice in choices.items()
         if address in present
     }

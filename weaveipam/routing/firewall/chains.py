@@ -26,7 +26,7 @@ THIS_NODE, OTHER_NODES, SERVICES = "WEAVEIPAM-THIS-NODE", "WEAVEIPAM-OTHER-NODES
 MOVED = "WEAVEIPAM-MOVED"
 """The chain that forwards open connections to the previous node after a Service address has moved here."""
 UNSERVED = "WEAVEIPAM-UNSERVED"
-"""The chain that drops the untranslated packets for `layer2` addresses, if nftables cannot."""
+"""The chain that drops the untranslated packets for `bgp` addresses, and for `layer2` without nftables."""
 HOST_PORTS = "WEAVEIPAM-HOST-PORTS"
 """
 The name for the rules that exempt Service addresses from the host ports of the CNI plugin `portmap`.

@@ -54,6 +54,13 @@ class Choice(NamedTuple):
     """Whether the other host that responds for the address is a node of this cluster."""
     other_devices: tuple[str, ...] = ()
     """The interfaces on which a `layer2` address is announced in addition to `device`."""
+    is_node_address: bool = False
+    """Whether the address is the node IP of any node."""
+
+    @property
+    def is_routed(self) -> bool:
+        """Whether clients reach the address through a router, instead of ARP or NDP."""
+        return self.mode in {"bgp", "remote"}
 
 
 class Response(NamedTuple):
@@ -112,6 +119,7 @@ def _parse_choice(entry: responses.Announcement, own_name: str) -> Choice:
         device=entry["device"] if entry["chosen"] == own_name and entry["reason"] != "NoNode" else None,
         previous=ip_address(entry["previous"]) if entry["previous"] else None,
         is_own=entry["owner"] == own_name,
+        is_node_address=bool(entry["owner"]),
         is_fast=entry.get("is_fast", False),
         has_second_node=bool(entry.get("second")),
         rechecks=entry.get("rechecks", False),

@@ -9,7 +9,7 @@ from weaveipam.core.protocol.node_profile import Link
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.model import Address, DeviceAddress, DeviceState, Prefix, ServicePorts
 
-Mode: TypeAlias = Literal["layer2", "local", "remote"]
+Mode: TypeAlias = Literal["layer2", "bgp", "local", "remote"]
 
 SKIPPED_DEVICE = "dummy-lb0"
 """The device that replaces `service_device` for addresses that Calico could choose. Calico skips its name."""

@@ -231,7 +231,7 @@ class Planner:
         for address, choice in choices.items():
             # An address is probed where it belongs or, if it is leaving, where it is.
             places = targets.get(address) or self._holdings[address]
-            if choice.mode == "remote" or not places:
+            if choice.is_routed or not places:
                 continue
             claimed[address] = choice._replace(rechecks=True) if address in self.watch.suspects else choice
             names = sorted(

@@ -94,12 +94,13 @@ class ServiceRules:
         return before.keys() - self.blocked.keys()
 
     def _is_exposed(self, choice: Choice) -> bool:
-        return (
-            choice.mode != "layer2" or self._host.has_ipvs or is_on_interface(self._holdings[choice.address])
-        )
+        needs_interface = choice.mode in {"local", "remote"}
+        return needs_interface or self._host.has_ipvs or is_on_interface(self._holdings[choice.address])
 
     def _lacks_filter(self, choice: Choice) -> bool:
-        """Returns whether iptables must drop an address's unserved packets, because nftables cannot."""
+        """Returns whether iptables must drop an address's unserved packets, which would otherwise loop."""
+        if choice.mode == "bgp":  # a route to this node outlasts its withdrawal by some seconds
+            return not choice.is_node_address and choice.reason != "AddressInUse"
         is_here = choice.here or choice.address in self._holdings.places
         return is_here and choice.mode == "layer2" and not self._host.facts.support.filters
 

@@ -107,6 +107,11 @@ services:
   pools: []
   # Lets nodes announce addresses despite the label node.kubernetes.io/exclude-from-external-load-balancers.
   announceFromControlPlane: false
+  # Lets pools with `services: bgp` advertise their addresses through FRR-K8s, which you install yourself.
+  bgp:
+    enabled: false
+    # The namespace of FRR-K8s. If it came with MetalLB, that is MetalLB's namespace.
+    namespace: frr-k8s-system
   # Installs the CRD for PureLB's ServiceGroups.
   groups: false
   # The settings `without-class`, `other-classes` and `group-namespaces` in the ConfigMap weaveipam-services.

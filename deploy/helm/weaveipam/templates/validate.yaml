@@ -90,6 +90,7 @@ the tag with which the chart was packaged is always right.
 
 {{- $claims := or $values.claims.clusterApi $values.claims.metal3 }}
 {{- range list
+  (list "services.bgp.enabled" $values.services.bgp.enabled "services.enabled" $values.services.enabled)
   (list "services.groups" $values.services.groups "services.enabled" $values.services.enabled)
   (list
     "secondaryNetworks.replaceWhereabouts" $secondary.replaceWhereabouts

@@ -131,7 +131,9 @@ def change_service(world: World, rng: Random) -> None:
     else:
         addresses = [
             Announced(
-                address, rng.choice(["local", "layer2", "remote", "auto"]), rng.choice(["", "10.9.0.0/24"])
+                address,
+                rng.choice(["local", "layer2", "remote", "bgp", "auto"]),
+                rng.choice(["", "10.9.0.0/24"]),
             )
             for address in rng.sample(ADDRESSES, rng.choice([0, 1, 1, 2]))
         ]

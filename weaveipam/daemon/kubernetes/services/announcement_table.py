@@ -56,6 +56,11 @@ class AnnouncementTable:
         """The earlier versions, newest first, each with the addresses that the next version changed."""
         self.version = self._compute_version()
 
+    @property
+    def is_known(self) -> bool:
+        """Whether the entries are the result of an election."""
+        return self._summary.known
+
     def outages(self) -> list[responses.Announcement] | None:
         """Returns the addresses for which `is_outage` is true, or None if the addresses are unknown."""
         if not self._summary.known:

@@ -295,7 +295,7 @@ def _normalize(announced: Announced) -> Announced | None:
         return None
     length: Any = announced.length
     fits = length is None or (isinstance(length, int) and LENGTH_MIN <= length <= address.max_prefixlen)
-    if not fits or announced.mode not in ("layer2", "local", "remote", "auto"):
+    if not fits or announced.mode not in ("layer2", "bgp", "local", "remote", "auto"):
         return None
     return Announced(str(address), announced.mode, subnet, length, bool(announced.skips_dad))
 

@@ -320,12 +320,14 @@ class Candidates:
         nodes = self._profiles
         included = [name for name in links if not nodes[name].is_excluded]
         live = [name for name in included if name in self._live]
-        running = [name for name in live if nodes[name].is_running]
+        # A `bgp` address does not need that process, and must not be withdrawn while it restarts.
+        running = [name for name in live if nodes[name].is_running or rule.mode == "bgp"]
         up = {name: links[name].name for name in running if links[name].state != "down"}
         unplugged = [f"{links[name].name} of {name}" for name in running if name not in up]
         named = f"named {rule.names}" if rule.names else "in its network"
+        runs_anywhere = rule.mode == "bgp" or any(node.is_running for node in nodes.values())
         conditions = (
-            (any(node.is_running for node in nodes.values()), "weaveipam routes runs on no node. Start it"),
+            (runs_anywhere, "weaveipam routes runs on no node. Start it"),
             (
                 self._select_nodes(rule),
                 f"no node has the labels {rule.labels}. Label one, or change {_SETTINGS}",

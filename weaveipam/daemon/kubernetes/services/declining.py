@@ -13,6 +13,7 @@ from ipaddress import ip_address
 from weaveipam.core.protocol.fitness import PROXY_DOWN, RULES_LOST
 from weaveipam.core.protocol.node_profile import CONFLICTS_MAX, Address, NodeProfile
 from weaveipam.daemon.kubernetes.services.model import NodeChoice
+from weaveipam.kube.service_status import ROUTED_MODES
 
 
 def decline(choices: Iterable[NodeChoice], own: NodeProfile) -> dict[Address, str]:
@@ -32,9 +33,9 @@ def decline(choices: Iterable[NodeChoice], own: NodeProfile) -> dict[Address, st
         is_broken = any(fault.breaks(choice.address, has_endpoint=True) for fault in covering)
         if address in own.failures:
             continue
-        if choice.mode == "remote" and is_broken:
+        if choice.mode in ROUTED_MODES and is_broken:
             remote.append(address)
-        elif choice.mode != "remote" and (is_broken or address not in own.local.held):
+        elif choice.mode not in ROUTED_MODES and (is_broken or address not in own.local.held):
             layer2.append(address)
     room = max(CONFLICTS_MAX - len(own.failures), 0)
     return dict.fromkeys((*layer2[:room], *remote), "its kube-proxy has failed")

@@ -2,7 +2,7 @@
 Elects the nodes that announce each Service address.
 
 One node announces a *local* address, whose mode is `layer2` or `local`, whereas all eligible nodes announce a
-`remote` (BGP) address.
+*remote* address, whose mode is `bgp` or `remote`.
 The election exchanges no messages. Every daemon computes it on its own, and daemons with the same input
 choose the same node. This module performs no I/O.
 
@@ -33,8 +33,9 @@ from typing import NamedTuple, TypeVar
 
 from weaveipam.client import responses
 from weaveipam.config.cluster_facts import EXCLUDED
-from weaveipam.core.protocol.fitness import ADDRESS_FILTERED
+from weaveipam.core.protocol.fitness import ADDRESS_FILTERED, NOT_ADVERTISING
 from weaveipam.core.protocol.node_profile import Address, Network, NodeProfile
+from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.kubernetes.services.candidates import (
     EXCLUDED_ADVICE,
     Candidates,
@@ -49,7 +50,7 @@ from weaveipam.daemon.kubernetes.services.ranking import elect_node, required_no
 from weaveipam.daemon.kubernetes.services.terms import YIELDING
 from weaveipam.daemon.kubernetes.services.unknown_nodes import UnknownNodes
 from weaveipam.daemon.kubernetes.services.watchers import Circles, WatchedLink
-from weaveipam.kube.service_status import RESERVED_BY_LINK, Announced
+from weaveipam.kube.service_status import RESERVED_BY_LINK, ROUTED_MODES, Announced
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -177,9 +178,11 @@ class NodeElection:
         if not endpoints and (choice.mode != "remote" or any(service.is_local for service in services)):
             return ()
         rule = self._rule_of(choice, services)
-        if choice.mode == "remote":
+        if choice.mode in ROUTED_MODES:
             if self._me in self.presence.faults:
                 return None
+            if choice.mode == "bgp" and any(service.is_local for service in services):
+                return (self._me, *endpoints)  # the choice names these nodes
             if choice.here:
                 return (self._me,)
             witness = next(iter(self._remote_candidates(address, rule, services)), None)
@@ -315,7 +318,7 @@ class NodeElection:
         if role:
             return choice._replace(why=f"it is {role}. {_REMOVE_ADVICE}", reason="AddressInUse", owner=owner)
         rule = self._rule_of(choice, services)
-        if mode == "remote":
+        if mode in ROUTED_MODES:
             return self._choose_remote(choice, rule, services)
         if not any(service.endpoints for service in services):
             return choice._replace(why="no endpoint is ready", reason="NoEndpoints")
@@ -345,7 +348,7 @@ class NodeElection:
         if is_taken or not any(service.endpoints for service in services):
             return False
         failed = self._failures.get(address, {}).keys() - {self._me}
-        if choice.mode == "remote":
+        if choice.mode in ROUTED_MODES:
             nodes = self._candidates.remote(rule).nodes
             is_elected = self._me in nodes
         else:
@@ -520,14 +523,14 @@ class NodeElection:
         if not nodes:
             why = self._candidates.remote(rule).why_none or self._explain_no_node(address, services)
             return choice._replace(why=why, reason="NoNode")
-        is_local = any(service.is_local for service in services)
-        which = "nodes with a ready endpoint" if is_local else "all nodes"
-        why = f"{which} have it" + (f", if they have the labels {rule.labels}" if rule.labels else "")
+        why = _explain_remote(rule, nodes, services)
         if self._me in self._profiles and self._profiles[self._me].is_excluded:
             why = f"this node has the label {EXCLUDED}"
         verdicts = self._candidates.remote(rule).verdicts
         fault = verdicts.breaking(self._me, choice.address, services)
-        if fault and self._me in nodes and not verdicts.substitutes(fault.needs).isdisjoint(nodes):
+        # An address that is withdrawn because it is not advertised would end that fault, and then return.
+        may_withdraw = fault and fault.kind != NOT_ADVERTISING and self._me in nodes
+        if fault and may_withdraw and not verdicts.substitutes(fault.needs).isdisjoint(nodes):
             return choice._replace(announced=True, why=f"this node {fault.why}")
         choice = choice._replace(here=self._me in nodes, announced=True, why=why)
         has_endpoints = any(service.endpoints for service in services)
@@ -551,7 +554,7 @@ class NodeElection:
     ) -> frozenset[str]:
         """Returns the nodes that announce a remote address."""
         has_endpoints = any(service.endpoints for service in services)
-        if not has_endpoints and any(service.is_local for service in services):
+        if not has_endpoints and (rule.mode == "bgp" or any(service.is_local for service in services)):
             return frozenset()
         if (rule, has_endpoints) not in self._remote_nodes:
             nodes = self._candidates.remote(rule).nodes | self._unknown.nodes
@@ -629,6 +632,15 @@ def _combined_ports(services: Sequence[AnnouncedService]) -> list[str] | None:
     if any(service.ports is None for service in services):
         return None
     return sorted({port for service in services for port in service.ports or ()})
+
+
+def _explain_remote(rule: Rule, nodes: Collection[str], services: Sequence[AnnouncedService]) -> str:
+    is_local = any(service.is_local for service in services)
+    if rule.mode == "bgp" and is_local:
+        return f"the nodes with a ready endpoint advertise it: {listed(sorted(nodes))}"
+    which = "nodes with a ready endpoint" if is_local else "all nodes"
+    why = f"{which} {'advertise' if rule.mode == 'bgp' else 'have'} it"
+    return f"{why}, if they have the labels {rule.labels}" if rule.labels else why
 
 
 def _explain_choice(node: str, services: Sequence[AnnouncedService]) -> str:

@@ -17,6 +17,7 @@ from pathlib import Path
 from weaveipam.client.documents import OUTAGE_S
 from weaveipam.client.responses import CalicoDetection
 from weaveipam.core.protocol.findings import Problem
+from weaveipam.core.protocol.fitness import Fault
 from weaveipam.core.protocol.node_profile import HANDOVER_S, NodeProfile
 from weaveipam.core.protocol.requests import Ask, Response
 from weaveipam.core.protocol.requests.settings import SetProfile
@@ -30,7 +31,7 @@ from weaveipam.core.protocol.requests.status import (
 )
 from weaveipam.daemon.kubernetes.services.cache import ServiceCache
 from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs, Outcome
-from weaveipam.daemon.kubernetes.services.model import AnnouncedService
+from weaveipam.daemon.kubernetes.services.model import Advertising, AnnouncedService
 from weaveipam.daemon.kubernetes.services.outages import AnnouncementState, OutageTimer
 from weaveipam.daemon.kubernetes.services.presence import ClusterView
 from weaveipam.daemon.kubernetes.services.proxy_watch import ProxyWatch
@@ -86,6 +87,9 @@ class ElectionLoop:
         self._is_cordoned = is_cordoned
         self.calico: Callable[[], Sequence[CalicoDetection] | None] = tuple
         """Returns how Calico detects this node's addresses, or None while that is not known."""
+        self.advertise: Callable[[Advertising | None], None] = lambda _: None
+        """Called whenever `Outcome.advertising` changes."""
+        self.bgp_faults: Callable[[], Sequence[Fault]] = tuple
         self._due = asyncio.Event()
         self._new_report = asyncio.Event()
         self._needs_store = asyncio.Event()
@@ -134,7 +138,7 @@ class ElectionLoop:
         return [(address, service) for address, services in self._addresses.items() for service in services]
 
     def wake(self) -> None:
-        """Schedules an election. Call it when `reported`, `is_ready`, `is_cordoned` or `calico` changes."""
+        """Schedules an election. Call it when the result of a callback, such as `reported`, has changed."""
         self._due.set()
 
     def note_revision(self) -> None:
@@ -258,6 +262,8 @@ class ElectionLoop:
         return outcome.wake_at
 
     def _publish(self, outcome: Outcome) -> None:
+        if outcome.advertising != self._outcome.advertising:
+            self.advertise(outcome.advertising)
         self._outcome = outcome
         self._outages.update(outcome.outages or (), time.monotonic())
         for address, services in outcome.addresses.items():
@@ -289,6 +295,7 @@ class ElectionLoop:
             calico=last.calico if calico is None else tuple(calico),
             proxies=self._proxy.statuses,
             is_watching=self._services.is_watching,
+            bgp_faults=self.bgp_faults(),
         )
 
     def _take_changes(self) -> tuple[Mapping[str, AnnouncedService | None] | None, Sequence[str]]:

@@ -24,7 +24,15 @@ from typing import NamedTuple
 
 from weaveipam.client.responses import Announcement, CalicoDetection
 from weaveipam.core.protocol.findings import Problem
-from weaveipam.core.protocol.fitness import ADDRESS_FILTERED, API, EBPF_DEVICES, IPVS, KUBE_PROXY, PROXY_RULES
+from weaveipam.core.protocol.fitness import (
+    ADDRESS_FILTERED,
+    API,
+    EBPF_DEVICES,
+    IPVS,
+    KUBE_PROXY,
+    PROXY_RULES,
+    Fault,
+)
 from weaveipam.core.protocol.messages.profiles import CONTENT_BYTES_MAX
 from weaveipam.core.protocol.node_profile import Address, NodeProfile, decode_profile, encode_profile
 from weaveipam.core.protocol.requests.status import MemberList, ServicePools
@@ -36,7 +44,7 @@ from weaveipam.daemon.kubernetes.services.election_timers import ElectionTimers
 from weaveipam.daemon.kubernetes.services.layout import Layout, canonical, layouts_of
 from weaveipam.daemon.kubernetes.services.link_health import LinkHealth
 from weaveipam.daemon.kubernetes.services.members import Members
-from weaveipam.daemon.kubernetes.services.model import AnnouncedService
+from weaveipam.daemon.kubernetes.services.model import Advertising, AnnouncedService
 from weaveipam.daemon.kubernetes.services.prerequisites import find_losses, remember
 from weaveipam.daemon.kubernetes.services.presence import ClusterView, DaemonPod, with_relevant_conflicts
 from weaveipam.daemon.kubernetes.services.proxy_health import ProxyStatus, proxy_in_use
@@ -72,6 +80,8 @@ class Inputs(NamedTuple):
     proxies: Sequence[ProxyStatus] = ()
     is_watching: bool = True
     """Whether the daemon receives the changes to Services."""
+    bgp_faults: Sequence[Fault] = ()
+    """Which of its `bgp` addresses this node does not advertise over a working session."""
 
 
 class Outcome(NamedTuple):
@@ -87,6 +97,8 @@ class Outcome(NamedTuple):
     """The addresses that no node serves, or None if that is unknown."""
     addresses: Mapping[str, Sequence[AnnouncedService] | None] = {}
     """`ElectionResults.services_on_interface` for each address that may have changed in this step."""
+    advertising: Advertising | None = None
+    """None while the inputs are incomplete or outdated, so that routes must stay as they are."""
 
 
 class _View(NamedTuple):
@@ -186,7 +198,17 @@ class ElectionState:
             tuple(self._verdict.findings(self.results.is_affected_by)),
             self.table.outages(),
             {address: self.results.services_on_interface(address) for address in stale},
+            self._advertising(inputs, own),
         )
+
+    def _advertising(self, inputs: Inputs, own: NodeProfile | None) -> Advertising | None:
+        if not inputs.is_enabled:
+            return Advertising()
+        is_informed = inputs.is_watching and inputs.members and inputs.pools.labels
+        if not (own and is_informed and self.table.is_known):
+            return None
+        pools = tuple(pool for pool in inputs.pools.pools if pool.services == "bgp")
+        return Advertising(frozenset(self.results.advertised), pools, dict(inputs.pools.labels))
 
     def acknowledge(self, now: float) -> bool:
         """
@@ -218,6 +240,7 @@ class ElectionState:
         ignored = ADDRESS_FILTERED if IPVS in presence.elsewhere else None
         evidence = [
             *(Evidence(fault) for fault in own.local.evidence if fault.kind != ignored),
+            *map(Evidence, inputs.bgp_faults),
             *self._links.evidence(now),
             *find_losses(known, expected),
         ]

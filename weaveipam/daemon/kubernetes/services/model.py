@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from functools import lru_cache
 from ipaddress import ip_address
 from typing import Literal, NamedTuple
 
 from weaveipam.client import responses
+from weaveipam.core.protocol.values import Pool
 from weaveipam.kube.service_status import Announced, Announcers
 
 parse_address = lru_cache(maxsize=1 << 14)(ip_address)
@@ -34,6 +35,16 @@ class AnnouncedService(NamedTuple):
     """A checksum of the endpoints' addresses and ports, which changes when kube-proxy's rules must change."""
     hides_backends: bool = False
     """Whether the endpoints do not show the backends, as for Cilium's Ingress. It is not stored."""
+
+
+class Advertising(NamedTuple):
+    """What this node should advertise through FRR-K8s."""
+
+    addresses: frozenset[str] = frozenset()
+    pools: tuple[Pool, ...] = ()
+    """The pools in `bgp` mode."""
+    labels: Mapping[str, str] = {}
+    """The labels of this node."""
 
 
 class NodeChoice(NamedTuple):

@@ -26,7 +26,7 @@ from weaveipam.daemon.kubernetes.services.election import NodeElection
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService, NodeChoice, parse_address
 from weaveipam.daemon.kubernetes.services.presence import ClusterView
 from weaveipam.daemon.kubernetes.services.watchers import WatchedLink
-from weaveipam.kube.service_status import Announcers
+from weaveipam.kube.service_status import ROUTED_MODES, Announcers
 
 T = TypeVar("T")
 
@@ -70,6 +70,8 @@ class ElectionResults:
         self._results: dict[str, Result] = {}
         self.stale: set[str] = set()
         """The addresses to elect again."""
+        self.advertised: set[str] = set()
+        """The `bgp` addresses that this node should advertise."""
         self._unheld: dict[str, float] = {}
         """When each address that its elected node does not hold starts to count as unannounced."""
         self._trials: dict[str, float] = {}
@@ -135,6 +137,9 @@ class ElectionResults:
                 after = self._results[address] = self._elect_address(address, before, now)
             if (before and before[:2]) != (after and after[:2]):
                 changes[address] = after
+            self.advertised.discard(address)
+            if after and after.choice.here and after.choice.mode == "bgp":
+                self.advertised.add(address)
             self._count_links(before, -1)
             self._count_links(after, 1)
         self.stale = set()
@@ -168,7 +173,7 @@ class ElectionResults:
         for service in filter(None, map(self.services.get, names)):
             for entry in service.addresses:
                 result = self._results.get(entry.address)
-                if self.election.mode_of(entry) == "remote":
+                if self.election.mode_of(entry) in ROUTED_MODES:
                     if is_confirmed or not (result and result.choice.here):
                         yield entry.address
                 elif is_confirmed and parse_address(entry.address) in held:
@@ -184,7 +189,7 @@ class ElectionResults:
         if not (names := self._users.get(address)):
             return None
         result = self._results.get(address)
-        is_on_interface = result and result.choice.here and result.choice.mode != "layer2"
+        is_on_interface = result and result.choice.here and result.choice.mode in {"local", "remote"}
         return tuple(self.services[name] for name in names if is_on_interface)
 
     def watched(self) -> list[WatchedLink]:

@@ -177,11 +177,12 @@ spec:
                 services:
                   description: Makes this a pool for LoadBalancer Services instead of pods. In "layer2" mode,
                     one node responds to ARP and NDP for each address. In "local" mode, that node also adds
-                    the address to its interface. In "remote" mode, all nodes have the address, for a BGP
-                    daemon to advertise. "auto" uses "local" for addresses in one of the node's subnets. With
-                    "none", the controller assigns the addresses, and no node announces them.
+                    the address to its interface. In "bgp" mode, nodes advertise the address through FRR-K8s.
+                    In "remote" mode, all nodes have the address, for a BGP daemon on the hosts to advertise.
+                    "auto" uses "local" for addresses in one of the node's subnets. With "none", the
+                    controller assigns the addresses, and no node announces them.
                   type: string
-                  enum: [layer2, local, remote, auto, none]
+                  enum: [layer2, bgp, local, remote, auto, none]
                 serviceSelector:
                   description: A label selector for the Services that the pool serves.
                   type: string

@@ -4,6 +4,7 @@
 #   without-class: ignore                     leave Services without loadBalancerClass to another controller
 #   other-classes: metallb                    also serve Services with these values of loadBalancerClass
 #   group-namespaces: purelb, purelb-system   also use ServiceGroups from these namespaces
+#   frr-k8s-namespace: metallb-system         the namespace of FRR-K8s, if it is not frr-k8s-system
 apiVersion: v1
 kind: ConfigMap
 metadata:

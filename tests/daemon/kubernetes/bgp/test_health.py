@@ -1,0 +1,69 @@
+"""When sessions count as down, and which addresses that affects."""
+
+from __future__ import annotations
+
+from ipaddress import ip_address
+
+from support.bgp import POOL, V4, V6, guide_objects
+from weaveipam.config.pools import parse_pool
+from weaveipam.daemon.kubernetes.bgp.health import GRACE_S, Health, Observation
+from weaveipam.daemon.kubernetes.bgp.templates import read_template
+from weaveipam.daemon.kubernetes.services.model import Advertising
+
+TEMPLATE = read_template(guide_objects()["FRRConfiguration"])
+WANTED = Advertising(frozenset({V4, V6}), (parse_pool(POOL),))
+ROUTER_V6 = "fd30-0000-0000-0000-0000-0000-0000-0100"
+
+
+def seen(states: dict[str, str]) -> Observation:
+    """An up-to-date copy of the guide's template, and the state of each peer."""
+    assert TEMPLATE
+    spec = TEMPLATE.spec_for("a", [ip_address(V4), ip_address(V6)])
+    items = [{"status": {"peer": peer, "bgpStatus": state}} for peer, state in states.items()]
+    return Observation([TEMPLATE], [{"spec": spec}], items)
+
+
+def test_a_session_is_down_after_the_grace_period() -> None:
+    """A new session looks down until FRR-K8s polls again. Only its own IP version is affected."""
+    health, half = Health("a"), seen({"172.30.0.100": "Active", ROUTER_V6: "Established"})
+
+    health.update(WANTED, half, 0)
+    assert (health.findings, health.faults, health.due_at) == ((), (), GRACE_S)
+
+    health.update(WANTED, half, GRACE_S)
+    assert [(it.kind, it.subject) for it in health.findings] == [("bgp-session-down", "172.30.0.100")]
+    assert [(it.version, it.effect) for it in health.faults] == [(4, "broken")]
+
+    health.update(WANTED, seen({"172.30.0.100": "Established", ROUTER_V6: "Established"}), GRACE_S + 1)
+    assert (health.findings, health.faults) == ((), ())
+
+
+def test_missing_states_mean_that_frr_k8s_does_not_run() -> None:
+    """FRR-K8s has no state for a session that it has not loaded."""
+    health = Health("a")
+    for now in (0, GRACE_S):
+        health.update(WANTED, seen({}), now)
+
+    assert ["reports no BGP session" in it.detail for it in health.findings] == [True, True]
+
+
+def test_a_refused_copy_affects_only_new_addresses() -> None:
+    """The stored copy keeps working."""
+    health, wanted = Health("a"), WANTED._replace(addresses=frozenset({V4, V6, "198.51.100.8"}))
+
+    health.update(wanted, seen({})._replace(refusals={"routed-a": "the webhook says no. Really"}), 0)
+
+    assert [it.kind for it in health.findings] == ["bgp-copy-refused"]
+    assert [(it.effect, set(it.addresses)) for it in health.faults] == [("selective", {"198.51.100.8"})]
+
+
+def test_a_copy_that_frr_k8s_cannot_apply_advertises_nothing_new() -> None:
+    """The sessions and routes of the last good configuration stay."""
+    health, before = Health("a"), seen({})
+    assert TEMPLATE
+    health.update(WANTED, before._replace(copies=[{"spec": TEMPLATE.spec_for("a", [ip_address(V4)])}]), 0)
+
+    health.update(WANTED, before._replace(failure="failed: secret router not found"), 1)
+
+    assert ["secret router not found" in it.detail for it in health.findings] == [True]
+    assert [it.version for it in health.faults] == [6]

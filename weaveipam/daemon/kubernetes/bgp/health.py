@@ -1,0 +1,162 @@
+"""
+Finds out which of a node's `bgp` addresses do not reach a router, and why. This module performs no I/O.
+
+The causes become warnings, because other nodes may still advertise the addresses. The addresses become a
+fault in the node's profile, from which every daemon concludes whether an address has any node left.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
+from ipaddress import ip_address
+from typing import NamedTuple
+
+from ring.address import format_range
+from weaveipam.config.cluster_facts import TEMPLATE_LABEL
+from weaveipam.core.protocol.findings import Problem
+from weaveipam.core.protocol.fitness import NOT_ADVERTISING, Fault
+from weaveipam.core.protocol.wording import listed
+from weaveipam.daemon.kubernetes.bgp.templates import Template, routers_of, uncovered
+from weaveipam.daemon.kubernetes.services.model import Advertising
+from weaveipam.kube.client import Object
+
+GRACE_S = 150.0
+"""
+Seconds for which a session may seem down.
+
+FRR-K8s reads the sessions when it has loaded a configuration, which is before they are established, and then
+only every two minutes.
+"""
+ADDRESSES_MAX = 20
+"""The most addresses that a fault lists, because it is gossiped."""
+
+
+class Peer(NamedTuple):
+    """A BGP neighbour, by its address or its interface."""
+
+    name: str
+    vrf: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.name} in the VRF {self.vrf}" if self.vrf else self.name
+
+
+class Observation(NamedTuple):
+    """The state of FRR-K8s after this node has tried to update its copies."""
+
+    templates: Sequence[Template] = ()
+    copies: Sequence[Object] = ()
+    """This node's copies, as they are stored."""
+    session_states: Sequence[Object] = ()
+    refusals: Mapping[str, str] = {}
+    """Why a copy could not be written, by its name."""
+    failure: str = ""
+    """Why FRR-K8s ignores all changes to this node's configuration, as when a Secret is missing."""
+    why_unavailable: str = ""
+    """What keeps the daemon from reading FRRConfigurations, and what to do."""
+
+
+class Health:
+    """The `findings` and `faults` of the node `me`, as of the latest `update`."""
+
+    def __init__(self, me: str) -> None:
+        self._me = me
+        self._down_at: dict[Peer, float] = {}
+        """When each session that is not established starts to count as down."""
+        self._applied: set[str] | None = None
+        """The addresses in the copies before `Observation.failure` began, or None if that is unknown."""
+        self.findings: Sequence[Problem] = ()
+        self.faults: Sequence[Fault] = ()
+        self.due_at = math.inf
+        """When `update` may have a new result for the same arguments."""
+
+    def update(self, wanted: Advertising, seen: Observation, now: float) -> None:
+        """Compares what the node should advertise with what it does."""
+        sessions = [session for item in seen.copies for session in _sessions(item["spec"])]
+        states = dict(map(_read_state, seen.session_states))
+        pending = (peer for peer, _ in sessions if states.get(peer) != "Established")
+        self._down_at = {peer: self._down_at.get(peer, now + GRACE_S) for peer in pending}
+        self.due_at = min((at for at in self._down_at.values() if at > now), default=math.inf)
+        down = {peer: states.get(peer) for peer, at in self._down_at.items() if at <= now}
+        advertised = {address for peer, addresses in sessions if peer not in down for address in addresses}
+        refusals = dict(seen.refusals)
+        if not seen.failure or self._applied is None:
+            self._applied = {address for _, addresses in sessions for address in addresses}
+        if seen.failure:
+            refusals[self._me] = f"the conversion in FRR-K8s has {seen.failure}"
+        advertised &= self._applied
+        why = "has a BGP session that is down" if down else "has no FRRConfiguration for some BGP addresses"
+        self.faults = tuple(_faults(wanted.addresses, advertised, why))
+        self.findings = (
+            *_setup_findings(wanted, seen),
+            *(self._refusal_finding(*entry) for entry in refusals.items()),
+            *(self._session_finding(*entry) for entry in down.items()),
+        )
+
+    def _refusal_finding(self, name: str, error: str) -> Problem:
+        advice = "Correct the template, its Secret or a conflicting FRRConfiguration, or start the webhook"
+        cause = f"the routes of {self._me} do not follow the Services, because {error.rstrip('.')}"
+        return Problem("bgp-copy-refused", f"{cause}. {advice}", name, advice=advice)
+
+    def _session_finding(self, peer: Peer, state: str | None) -> Problem:
+        if state:
+            cause = f"the BGP session of {self._me} with {peer} is in the state {state}"
+            advice = "Compare the addresses, AS numbers and password with those on the router"
+        else:
+            cause = f"FRR-K8s reports no BGP session of {self._me} with {peer}"
+            advice = f"Check that its pod runs there, and see `kubectl get frrnodestate {self._me} -o yaml`"
+        return Problem("bgp-session-down", f"{cause}. {advice}", str(peer), advice=advice)
+
+
+def _setup_findings(wanted: Advertising, seen: Observation) -> Iterator[Problem]:
+    if seen.why_unavailable:
+        if names := listed([pool.name for pool in wanted.pools]):
+            yield Problem("bgp-unavailable", f"no node can advertise pool {names}: {seen.why_unavailable}")
+        return
+    for pool in wanted.pools:
+        if ranges := listed([format_range(*entry) for entry in uncovered(pool, seen.templates)]):
+            detail = (
+                f"no BGP template lists {ranges} of pool {pool.name}. Add the pool to the prefixes of an "
+                f"FRRConfiguration whose nodeSelector requires the label {TEMPLATE_LABEL}"
+            )
+            yield Problem("bgp-pool-uncovered", detail, pool.name)
+
+
+def _faults(wanted: Collection[str], advertised: Collection[str], why: str) -> Iterator[Fault]:
+    for version in (4, 6):
+        addresses = {address for address in wanted if _version(address) == version}
+        missing = addresses.difference(advertised)
+        fault = Fault(NOT_ADVERTISING, why, "broken", version=version, mode="bgp")
+        if missing and missing == addresses:
+            yield fault
+        elif missing:
+            yield fault._replace(effect="selective", addresses=frozenset(sorted(missing)[:ADDRESSES_MAX]))
+
+
+def _sessions(spec: Object) -> Iterator[tuple[Peer, list[str]]]:
+    """Yields the neighbours in a copy, each with the addresses that it gets."""
+    for router in routers_of(spec):
+        for neighbor in router.get("neighbors") or ():
+            allowed = (neighbor.get("toAdvertise") or {}).get("allowed") or {}
+            source = router if allowed.get("mode") == "all" else allowed
+            addresses = [prefix.partition("/")[0] for prefix in source.get("prefixes") or ()]
+            if (address := neighbor.get("address")) and not neighbor.get("dualStackAddressFamily"):
+                addresses = [it for it in addresses if _version(it) == _version(address)]
+            yield _peer(address or neighbor.get("interface", ""), router.get("vrf", "")), addresses
+
+
+def _read_state(item: Object) -> tuple[Peer, str]:
+    status = item.get("status") or {}
+    return _peer(status.get("peer", ""), status.get("vrf", "")), status.get("bgpStatus", "")
+
+
+def _peer(name: str, vrf: str) -> Peer:
+    with suppress(ValueError):  # a BGPSessionState has hyphens in place of an IPv6 address's colons
+        name = str(ip_address(name.replace("-", ":")))
+    return Peer(name, "" if vrf == "default" else vrf)
+
+
+def _version(address: str) -> int:
+    return 6 if ":" in address else 4

@@ -1,0 +1,126 @@
+"""
+Derives a node's copy from a template. This module performs no I/O.
+
+Everything except the node selector and the prefixes is copied as it is, so later fields of FRR-K8s work too.
+"""
+
+from __future__ import annotations
+
+import copy
+import hashlib
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from ipaddress import ip_network
+from typing import NamedTuple
+
+from ring.address import Family, Range, subtract, union
+from weaveipam.config.cluster_facts import TEMPLATE_LABEL
+from weaveipam.core.protocol.node_profile import Address, Network
+from weaveipam.core.protocol.selectors import KUBERNETES_OPERATORS, Operator, Requirement, Selector
+from weaveipam.core.protocol.values import Pool
+from weaveipam.kube.client import Object
+
+HOSTNAME_LABEL = "kubernetes.io/hostname"
+"""The label by which a copy selects its node. Its value can differ from the node's name."""
+_LABEL_LENGTH_MAX = 63
+
+
+class Template(NamedTuple):
+    """An FRRConfiguration that requires `TEMPLATE_LABEL`."""
+
+    name: str
+    nodes: Selector
+    """The other conditions of its node selector."""
+    spec: Object
+
+    def ranges(self, family: Family) -> list[Range]:
+        """Returns the addresses in the prefixes of the template's routers."""
+        networks = (it for router in routers_of(self.spec) for it in _networks(router.get("prefixes")))
+        return [*union(Range(int(it[0]), int(it[-1]) + 1) for it in networks if it.version == family)]
+
+    def serves(self, pools: Iterable[Pool]) -> bool:
+        """Returns whether the template lists any address of these pools."""
+        parts = (part for pool in pools for part in pool.ranges)
+        return any(listed.meet(part.range) for part in parts for listed in self.ranges(part.family))
+
+    def spec_for(self, hostname: str, addresses: Sequence[Address]) -> Object:
+        """Returns the spec of a node's copy, in which each prefix is replaced by the addresses inside it."""
+        spec = {**copy.deepcopy(self.spec), "nodeSelector": {"matchLabels": {HOSTNAME_LABEL: hostname}}}
+        for router in routers_of(spec):
+            announced = _replace_prefixes(router, addresses)
+            for neighbor in router.get("neighbors") or ():
+                _restrict(neighbor.get("toAdvertise") or {}, announced)
+        return spec
+
+
+def read_template(item: Object) -> Template | None:
+    """Returns an FRRConfiguration as a template, or None if it is an ordinary one."""
+    spec = item.get("spec") or {}
+    requirements = list(_requirements(spec.get("nodeSelector") or {}))
+    markers = [it for it in requirements if it.key == TEMPLATE_LABEL]
+    if not any(it.operator in {Operator.IN, Operator.EXISTS} for it in markers):
+        return None
+    nodes = Selector(tuple(it for it in requirements if it.key != TEMPLATE_LABEL))
+    return Template(item["metadata"]["name"], nodes, spec)
+
+
+def uncovered(pool: Pool, templates: Sequence[Template]) -> Iterator[tuple[Family, Range]]:
+    """Yields the ranges of a pool that no template lists."""
+    for part in pool.ranges:
+        listed = union(entry for template in templates for entry in template.ranges(part.family))
+        yield from ((part.family, rest) for rest in subtract([part.range], listed))
+
+
+def routers_of(spec: Object) -> Sequence[Object]:
+    """Returns the routers in the spec of a template or a copy."""
+    return (spec.get("bgp") or {}).get("routers") or ()
+
+
+def copy_name(template: str, node: str) -> str:
+    """Returns the name of a node's copy. The checksum distinguishes `a-b` and `c` from `a` and `b-c`."""
+    return f"{f'{template}-{node}'[:240].rstrip('.')}-{_checksum(f'{template}/{node}')}"
+
+
+def node_label(node: str) -> str:
+    """Returns the label value that stands for a node."""
+    return node if len(node) <= _LABEL_LENGTH_MAX else f"{node[:54]}-{_checksum(node)}"
+
+
+def _checksum(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()[:8]
+
+
+def _requirements(selector: Object) -> Iterator[Requirement]:
+    labels: Mapping[str, str] = selector.get("matchLabels") or {}
+    yield from (Requirement(key, Operator.IN, (value,)) for key, value in labels.items())
+    for entry in selector.get("matchExpressions") or ():
+        if (operator := KUBERNETES_OPERATORS.get(entry["operator"])) is None:
+            yield Requirement(entry["key"], Operator.IN, ())  # an invalid selector matches no node
+        else:
+            yield Requirement(entry["key"], operator, tuple(entry.get("values") or ()))
+
+
+def _networks(prefixes: Iterable[str] | None) -> Iterator[Network]:
+    for text in prefixes or ():
+        with suppress(ValueError):  # the pool is then reported as uncovered
+            yield ip_network(text, strict=False)
+
+
+def _replace_prefixes(entry: Object, addresses: Sequence[Address]) -> list[Address]:
+    """Replaces the `prefixes` of an entry with the addresses inside them, and returns those."""
+    networks = list(_networks(entry.get("prefixes")))
+    inside = [address for address in addresses if any(address in network for network in networks)]
+    entry["prefixes"] = [f"{address}/{address.max_prefixlen}" for address in inside]
+    return inside
+
+
+def _restrict(advertise: Object, addresses: Sequence[Address]) -> None:
+    """Replaces the prefixes in a neighbour's `toAdvertise`."""
+    allowed = advertise.get("allowed") or {}
+    if allowed.get("mode") == "all":
+        allowed.pop("prefixes", None)
+    else:
+        addresses = _replace_prefixes(allowed, addresses)
+    # FRR-K8s refuses an attribute without prefixes, or for a prefix that the neighbour does not get.
+    for key in advertise.keys() & {"withCommunity", "withLocalPref"}:
+        advertise[key] = [entry for entry in advertise[key] if _replace_prefixes(entry, addresses)]

@@ -1,0 +1,29 @@
+"""The resources of FRR-K8s, and the names by which weaveipam recognizes its own among them."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from weaveipam.kube.client import CONFIG_MAPS, Client, ForbiddenError, Kind, NotFoundError
+from weaveipam.kube.service_status import SETTINGS
+
+CONFIGURATIONS = Kind("frrconfigurations", "frrk8s.metallb.io", "v1beta1", "FRRConfiguration")
+SESSION_STATES = Kind("bgpsessionstates", "frrk8s.metallb.io", "v1beta1", "BGPSessionState")
+NODE_STATES = Kind("frrnodestates", "frrk8s.metallb.io", "v1beta1", "FRRNodeState")
+SESSION_NODE_LABEL = "frrk8s.metallb.io/node"
+
+NODE_KEY = "weaveipam.io/node"
+"""The annotation with the name of a copy's node. The label with this key has a name of limited length."""
+ROLE = "weaveipam-bgp"
+"""The Role in `deploy/bgp`. It owns the copies, so that Kubernetes deletes them at an uninstall."""
+NAMESPACE_KEY = "frr-k8s-namespace"
+DEFAULT_NAMESPACE = "frr-k8s-system"
+
+
+async def find_namespace(client: Client) -> tuple[str, bool]:
+    """Returns the namespace of FRR-K8s, and whether the client may read the FRRConfigurations in it."""
+    data: dict[str, str] = {}
+    with suppress(NotFoundError, ForbiddenError):
+        data = (await client.get(CONFIG_MAPS, SETTINGS, client.access.namespace)).get("data") or {}
+    namespace = data.get(NAMESPACE_KEY, "").strip() or DEFAULT_NAMESPACE
+    return namespace, await client.may("list", CONFIGURATIONS, namespace=namespace)

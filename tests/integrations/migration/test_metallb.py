@@ -160,3 +160,70 @@ def test_classes_of_services() -> None:
     assert "add metallb to other-classes" in gap.detail
     assert "classes" not in found.facts
     assert "kubectl get services" in read_metallb([pool()]).facts["classes"]
+
+
+ROUTER: dict[str, Any] = {"myASN": 64512, "peerASN": 64500, "peerAddress": "192.0.2.1"}
+
+
+def test_bgp_objects_become_templates() -> None:
+    """Each peer gets the pools of its advertisements in its own IP version, and both timers."""
+    secured: Object = {"password": "secret", "holdTime": "1m30s", "bfdProfile": "fast"}
+    own: Object = {
+        "peerAddress": "2001:db8::1",
+        "nodeSelectors": [match(rack="a")],
+        "sourceAddress": "2001:db8::2",
+    }
+    objects = [
+        pool(addresses=["198.51.100.0-198.51.100.2", "2001:db8:1::/120"]),
+        made(BGP, "all", communities=["private", "large:1:2:3"], aggregationLength=24),
+        made(BGP, "preferred", peers=["rack"], localPref=200),
+        made("Community", "names", communities=[{"name": "private", "value": "65535:65282"}]),
+        made("BFDProfile", "fast", receiveInterval=100),
+        made("BGPPeer", "core", **ROUTER, **secured),
+        made("BGPPeer", "rack", **{**ROUTER, **own}),
+    ]
+    v4, v6 = ["198.51.100.0/31", "198.51.100.2/32"], ["2001:db8:1::/120"]
+
+    conversion = read_metallb(objects, bgp=True)
+
+    core, rack = (template["spec"] for template in conversion.templates)
+    assert [table["services"] for table in conversion.pools] == ["bgp"]
+    assert {gap.setting for gap in conversion.gaps} == {"aggregationLength", "sourceAddress"}
+    assert core["bgp"]["bfdProfiles"] == [{"name": "fast", "receiveInterval": 100}]
+    communities = [{"community": it, "prefixes": v4} for it in ("65535:65282", "large:1:2:3")]
+    neighbor = {
+        "address": "192.0.2.1",
+        "asn": 64500,
+        "password": "secret",
+        "bfdProfile": "fast",
+        "holdTime": "1m30s",
+        "keepaliveTime": "30s",
+        "toAdvertise": {"allowed": {"prefixes": v4}, "withCommunity": communities},
+    }
+    assert core["bgp"]["routers"] == [{"asn": 64512, "prefixes": v4, "neighbors": [neighbor]}]
+    assert rack["nodeSelector"] == {"matchLabels": {"rack": "a", "weaveipam.io/template": "true"}}
+    advertised = rack["bgp"]["routers"][0]["neighbors"][0]["toAdvertise"]
+    assert advertised["withLocalPref"] == [{"localPref": 200, "prefixes": v6}]
+
+
+@pytest.mark.parametrize(
+    ("peer", "advertisement", "said"),
+    [
+        ({"bfdProfile": "fast"}, {}, "BGPPeer core: there is no BFDProfile"),
+        ({"holdTime": 90}, {}, "is not a duration"),
+        ({"myASN": None}, {}, "needs myASN"),
+        ({}, {"communities": ["private"]}, "BGPAdvertisement all: no Community defines"),
+    ],
+)
+def test_incomplete_bgp_objects_are_refused(peer: Object, advertisement: Object, said: str) -> None:
+    """A template that differs from MetalLB's configuration would be refused in the middle of a migration."""
+    objects = [pool(), made(BGP, "all", **advertisement), made("BGPPeer", "core", **{**ROUTER, **peer})]
+
+    with pytest.raises(FormatError, match=said):
+        read_metallb(objects, bgp=True)
+
+
+def test_a_pool_with_both_advertisements_cannot_use_frr_k8s() -> None:
+    """Otherwise its routes would silently end with the speakers."""
+    with pytest.raises(FormatError, match="IPAddressPool lan: it has both kinds"):
+        read_metallb([pool(), made(BGP, "all"), made(LAYER_2, "all")], bgp=True)

@@ -16,7 +16,7 @@ from weaveipam.cli.flags import combine_options
 from weaveipam.cli.imports.addresses import ImportOptions, claim_all, show
 from weaveipam.cli.imports.cluster_import import finish_import, import_cluster
 from weaveipam.cli.imports.own_allocations import import_allocations, is_json
-from weaveipam.cli.imports.service_pools import create_pools
+from weaveipam.cli.imports.service_pools import create_pools, print_templates
 from weaveipam.cli.output import StepCounter, with_progress
 from weaveipam.client import api
 from weaveipam.integrations.migration import calico, hostlocal, metallb, whereabouts
@@ -259,7 +259,8 @@ def from_whereabouts(
 
 
 @common(
-    "weaveipam import metallb metallb.yaml --layer2 --dry-run",
+    "weaveipam import metallb metallb.yaml --layer2 --bgp --dry-run",
+    "weaveipam import metallb metallb.yaml --templates | kubectl apply -f -",
     "kubectl get ipaddresspools,l2advertisements,services -A -o yaml | weaveipam import metallb -",
     remote=False,
 )
@@ -272,10 +273,25 @@ def from_whereabouts(
     help="Give layer 2 pools the mode layer2 instead of local. Like MetalLB, nodes then add the "
     "addresses to no interface.",
 )
+@click.option(
+    "--bgp", is_flag=True, help="Give BGP pools the mode bgp, which uses FRR-K8s, instead of remote."
+)
+@click.option(
+    "--templates",
+    is_flag=True,
+    help="Only print the FRRConfigurations that --bgp needs, for kubectl apply. They can contain passwords.",
+)
 @click.option("--wait", is_flag=True, help="Wait until weaveipam announces the addresses of all Services.")
 @_max_size(help=f"The size limit of the file, in MiB. Default: {FILE_MIB_MAX}, or less under a memory limit.")
 def from_metallb(
-    *, files: tuple[IO[bytes], ...], dry_run: bool, layer2: bool, wait: bool, max_size: int | None
+    *,
+    files: tuple[IO[bytes], ...],
+    dry_run: bool,
+    layer2: bool,
+    bgp: bool,
+    templates: bool,
+    wait: bool,
+    max_size: int | None,
 ) -> None:
     """
     Import MetalLB's address pools as pools for Services.
@@ -299,7 +315,10 @@ def from_metallb(
             with suppress(Failure):  # the output then says that the classes were not checked
                 objects += _load_objects((), {"Service": ("v1",)})
                 objects += _load_objects((), {metallb.L2_STATUS: metallb.VERSIONS})
-        conversion = metallb.read_metallb(objects, layer2=layer2)
+        conversion = metallb.read_metallb(objects, layer2=layer2, bgp=bgp or templates)
+    if templates:
+        print_templates(conversion)
+        return
     create_pools(conversion, dry_run=dry_run, wait=wait and not dry_run)
 
 

@@ -106,6 +106,15 @@ def create_pools(conversion: Conversion, *, dry_run: bool, wait: bool) -> None:
     announcers.require_announced(dry_run=dry_run, has_waited=wait)
 
 
+def print_templates(conversion: Conversion) -> None:
+    """Prints the templates as a manifest. Raises Failure if there are none."""
+    import yaml  # noqa: PLC0415 - slow to import, and rarely used
+
+    if not conversion.templates:
+        raise Failure("there is no BGPPeer, so no template is needed. If you have peers, import them too")
+    print(yaml.safe_dump_all(conversion.templates, sort_keys=False), end="")
+
+
 def _create(table: Mapping[str, Any], existing: _ExistingPools, *, dry_run: bool) -> tuple[str, str]:
     """Creates one pool, and adds it to `existing`. Returns the outcome and an explanation."""
     try:

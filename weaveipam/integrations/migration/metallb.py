@@ -10,9 +10,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from ipaddress import ip_address, summarize_address_range
 from typing import Any, NamedTuple
 
-from ring.address import Family, Range, format_range, format_ranges, parse_range
+from ring.address import Family, Range, format_address, format_range, format_ranges, parse_range
 from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.core.access import BY_NAME_LABEL
 from weaveipam.core.protocol.selectors import Selector
@@ -36,6 +37,13 @@ from weaveipam.integrations.migration.label_selectors import (
     one_of,
     read_selectors,
 )
+from weaveipam.integrations.migration.metallb_bgp import (
+    PEER_KEYS,
+    PROFILE_KEYS,
+    UNUSED_PEER_KEYS,
+    Advertised,
+    make_templates,
+)
 from weaveipam.kube.service_classes import CLASSES, how_to_serve
 
 VERSIONS = ("metallb.io/v1beta2", "metallb.io/v1beta1")
@@ -55,7 +63,12 @@ _KINDS = {
     LAYER_2: SpecKeys((*_ADVERTISEMENT_KEYS, "interfaces", "preferredNodeSelectors")),
     BGP: SpecKeys((*_ADVERTISEMENT_KEYS, *_BGP_DEFAULTS)),
 }
-_BGP_KINDS = ("BGPPeer", "BFDProfile", "Community")
+PEER, PROFILE, COMMUNITY = "BGPPeer", "BFDProfile", "Community"
+_BGP_KINDS = {
+    PEER: SpecKeys(PEER_KEYS),
+    PROFILE: SpecKeys(PROFILE_KEYS),
+    COMMUNITY: SpecKeys(("communities",)),
+}
 KINDS = (*_KINDS, *_BGP_KINDS)
 _ALLOCATION_KEYS = ("priority", "namespaces", "namespaceSelectors", "serviceSelectors")
 
@@ -72,7 +85,8 @@ _PREPARATION_ADVICE = (
     "nodes add the addresses of BGP pools to an interface, which can disrupt MicroK8s, Talos and Calico. "
     'First follow "Prepare nodes for local and remote mode" in the manual'
 )
-_BGP_ADVICE = "weaveipam does not speak BGP. Set this in a BGP daemon on the nodes, such as BIRD"
+_BGP_ADVICE = "import with --bgp to use FRR-K8s, or set this in a BGP daemon on the nodes, such as BIRD"
+_TEMPLATES_ADVICE = "nodes advertise nothing until you apply the output of `import metallb --templates`"
 
 
 class Gap(NamedTuple):
@@ -95,6 +109,8 @@ class Conversion(NamedTuple):
     facts: Mapping[str, str]
     speakers: Mapping[str, str]
     """The node that announces each Service on layer 2, by `NAMESPACE/NAME`."""
+    templates: Sequence[Object] = ()
+    """The FRRConfigurations for the pools in `bgp` mode. They can contain passwords."""
 
 
 class _Advertisement(NamedTuple):
@@ -108,45 +124,76 @@ class _Advertisement(NamedTuple):
     """The interfaces on which to announce, or empty for all interfaces."""
 
 
-def read_metallb(objects: Sequence[Object], *, layer2: bool = False) -> Conversion:
+def read_metallb(objects: Sequence[Object], *, layer2: bool = False, bgp: bool = False) -> Conversion:
     """
     Converts MetalLB's objects, checks the `loadBalancerClass` of Services, and ignores other objects.
 
     Pools with only L2Advertisements get the mode `layer2` if that argument is set, and otherwise `local`.
+    Likewise, pools with only BGPAdvertisements get `bgp` or `remote`.
 
     Raises:
         FormatError: there is no pool, or an object is invalid. MetalLB also rejects its entire configuration
             if one object is invalid.
     """
-    by_kind, facts = group_by_kind(objects, VERSIONS, _KINDS)
+    by_kind, facts = group_by_kind(objects, VERSIONS, _KINDS | _BGP_KINDS if bgp else _KINDS)
     pools = _by_name(by_kind[POOL])
     if not pools:
         raise FormatError(f"there is no {POOL}. MetalLB has this kind since version 0.13")
     services = [item for item in objects if (item.get("apiVersion"), item.get("kind")) == ("v1", "Service")]
     if not services:
         facts["classes"] = "not checked. Import the output of `kubectl get services -A -o yaml` too"
-    gaps = [*_unsupported_objects(objects), *_unserved_classes(services)]
+    gaps = [*_unsupported_objects(objects, bgp=bgp), *_unserved_classes(services)]
     advertisements = []
     for item in (*_by_name(by_kind[LAYER_2]).values(), *_by_name(by_kind[BGP]).values()):
         with prefix_errors(item):
             advertisements.append(_advertisement(item))
-            gaps += _advertisement_gaps(item, pools)
+            gaps += _advertisement_gaps(item, pools, bgp=bgp)
     tables, by_pool = [], _by_pool(advertisements, pools)
     for name, item in pools.items():
         with prefix_errors(item):
             settings: PoolDefinition = {
                 **_address_settings(item),
                 **_allocation_settings(item, gaps),
-                **_announcement_settings(item, by_pool[name], gaps),
+                **_announcement_settings(item, by_pool[name], gaps, bgp=bgp),
             }
         if settings["services"] == "local" and layer2:
             settings["services"] = "layer2"
         elif settings["services"] == "local":
             facts["mode"] = _LOCAL_ADVICE
+        elif settings["services"] == "bgp":
+            facts["templates"] = _TEMPLATES_ADVICE
         elif settings["services"] != "none":
             facts["BGP"] = _PREPARATION_ADVICE
         tables.append({"name": name, **{key: value for key, value in settings.items() if value}})
-    return Conversion(tables, list(dict.fromkeys(gaps)), facts, dict(_speakers(objects)))
+    templates = _templates(by_kind, tables, by_pool, gaps) if bgp else []
+    return Conversion(tables, list(dict.fromkeys(gaps)), facts, dict(_speakers(objects)), templates)
+
+
+def _templates(
+    by_kind: Mapping[str, Sequence[Object]],
+    tables: Sequence[Mapping[str, Any]],
+    by_pool: Mapping[str, Sequence[_Advertisement]],
+    gaps: list[Gap],
+) -> list[Object]:
+    """Returns the templates for the pools in `bgp` mode, and adds the gaps of the peers."""
+    prefixes: dict[str, list[str]] = {}
+    for table in (table for table in tables if table["services"] == "bgp"):
+        for advertisement in by_pool[table["name"]]:
+            prefixes.setdefault(advertisement.name, []).extend(_cidrs(table["ranges"]))
+    peers = _by_name(by_kind[PEER])
+    if prefixes and not peers:
+        gaps.append(Gap(PEER, "", "none was read, so there is no template. Import these objects too"))
+    detail = "MetalLB does not pass it to FRR-K8s. If you need it, add it to the template after the migration"
+    for item in peers.values():
+        gaps += [Gap(name_of(item), key, detail) for key in UNUSED_PEER_KEYS if item.get("spec", {}).get(key)]
+    advertised = [Advertised(it, prefixes.get(name_of(it), ())) for it in _by_name(by_kind[BGP]).values()]
+    return make_templates(peers, _by_name(by_kind[PROFILE]), by_kind[COMMUNITY], advertised)
+
+
+def _cidrs(ranges: Iterable[str]) -> Iterator[str]:
+    for family, addresses in map(parse_range, ranges):
+        ends = (ip_address(format_address(family, it)) for it in (addresses.start, addresses.stop - 1))
+        yield from map(str, summarize_address_range(*ends))
 
 
 def _speakers(objects: Iterable[Object]) -> Iterator[tuple[str, str]]:
@@ -199,10 +246,10 @@ def _by_name(objects: Iterable[Object]) -> dict[str, Object]:
     return dict(sorted(result.items()))
 
 
-def _unsupported_objects(objects: Iterable[Object]) -> Iterator[Gap]:
+def _unsupported_objects(objects: Iterable[Object], *, bgp: bool) -> Iterator[Gap]:
     for item in objects:
         if str(item.get("apiVersion")).startswith("metallb.io/"):
-            if item.get("kind") in _BGP_KINDS:
+            if item.get("kind") in _BGP_KINDS and not bgp:
                 yield Gap(name_of(item), "", _BGP_ADVICE)
             elif item.get("kind") == "AddressPool":
                 yield Gap(name_of(item), "", f"this old kind is not read. Write it as an {POOL}")
@@ -238,7 +285,7 @@ def _advertisement(item: Object) -> _Advertisement:
     )
 
 
-def _advertisement_gaps(item: Object, pools: Mapping[str, Object]) -> Iterator[Gap]:
+def _advertisement_gaps(item: Object, pools: Mapping[str, Object], *, bgp: bool) -> Iterator[Gap]:
     spec, name = mapping_field(item, "spec"), name_of(item)
     if missing := [pool for pool in map(label_text, list_field(spec, "ipAddressPools")) if pool not in pools]:
         yield Gap(name, "ipAddressPools", f"there is no {POOL} {', '.join(missing)}")
@@ -247,8 +294,12 @@ def _advertisement_gaps(item: Object, pools: Mapping[str, Object]) -> Iterator[G
     if spec.get("preferredNodeSelectors"):
         yield Gap(name, "preferredNodeSelectors", "nodes with a ready endpoint are preferred instead")
     for key, default in _BGP_DEFAULTS.items():
-        if spec.get(key) not in (None, default):
+        if spec.get(key) in (None, default):
+            continue
+        if not bgp:
             yield Gap(name, key, _BGP_ADVICE)
+        elif key.startswith("aggregation"):
+            yield Gap(name, key, "nodes advertise each address alone. Aggregate on the router")
 
 
 def _read_bool(spec: Object, key: str, *, default: bool) -> bool:
@@ -317,7 +368,7 @@ def _allocation_settings(item: Object, gaps: list[Gap]) -> PoolDefinition:
 
 
 def _announcement_settings(
-    item: Object, advertisements: Sequence[_Advertisement], gaps: list[Gap]
+    item: Object, advertisements: Sequence[_Advertisement], gaps: list[Gap], *, bgp: bool
 ) -> PoolDefinition:
     """Returns the pool settings for announcing (mode, nodes and interfaces), given its advertisements."""
     if not advertisements:
@@ -331,12 +382,17 @@ def _announcement_settings(
             "nodes have its addresses on kube-lb0. Export them with a BGP daemon, such as BIRD",
         )
         for advertisement in advertisements
-        if not advertisement.is_layer_2
+        if not (advertisement.is_layer_2 or bgp)
     ]
     if len(layer_2) == len(advertisements):
         mode = "local"
     elif not layer_2:
-        mode = "remote"
+        mode = "bgp" if bgp else "remote"
+    elif bgp:
+        raise FormatError(
+            "it has both kinds of advertisement, but a pool has one mode. Limit the ipAddressPools of the "
+            "advertisements, so that it has either layer 2 or BGP"
+        )
     else:
         mode = "auto"
         detail = "it has both kinds of advertisement. Addresses in the nodes' networks get ARP, others BGP"
@@ -345,6 +401,9 @@ def _announcement_settings(
     if len(interfaces) > 1 and len({tuple(advertisement.nodes) for advertisement in layer_2}) > 1:
         detail = "its advertisements differ. Each of their nodes may now use the interfaces of all of them"
         gaps.append(Gap(name, "interfaces", detail))
+    if mode == "bgp" and len({tuple(advertisement.nodes) for advertisement in advertisements}) > 1:
+        detail = "its advertisements differ. Each of their nodes now gets the settings of all of them"
+        gaps.append(Gap(name, "nodeSelectors", detail))
     names = sorted(frozenset().union(*interfaces)) if all(interfaces) else []
     nodes = [selector for advertisement in advertisements for selector in advertisement.nodes]
     return {

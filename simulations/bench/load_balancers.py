@@ -15,7 +15,7 @@ from simulations.testbeds.hosts.announcing_cluster import AnnouncingCluster
 from simulations.testbeds.hosts.processes import WEAVEIPAM, Daemon
 from simulations.testbeds.installation import MANIFESTS, NAMESPACE, apply, define, install_controller
 from simulations.testbeds.third_party import find_supplied
-from weaveipam.kube.client import LEASES, NAMESPACES, PODS, Client, Kind
+from weaveipam.kube.client import LEASES, NAMESPACES, PODS, Client, Kind, Object
 
 POOL = "198.18.0.1-198.18.7.254"
 
@@ -33,7 +33,7 @@ class LoadBalancer(ABC):
 
     @abstractmethod
     async def install(self, client: Client) -> None:
-        """Creates the product's objects, including a layer 2 pool."""
+        """Creates the product's objects, including a pool."""
 
     @abstractmethod
     def start(self) -> None:
@@ -53,6 +53,8 @@ class LoadBalancer(ABC):
 class Weaveipam(LoadBalancer):
     """An add-on install with Services as its only feature."""
 
+    mode = "layer2"
+
     async def install(self, client: Client) -> None:
         self._kubeconfig.write_text(await install_controller(client, MANIFESTS, self._admin.read_text()))
         services = MANIFESTS.with_name("services")
@@ -61,7 +63,7 @@ class Weaveipam(LoadBalancer):
         # `apply` has marked the Lease as released, which a new install's is not.
         await client.delete(LEASES, "weaveipam-controller", NAMESPACE)
         await client.create(LEASES, {"metadata": {"name": "weaveipam-controller"}}, NAMESPACE)
-        pool = {"metadata": {"name": "lan"}, "spec": {"ranges": [POOL], "services": "layer2"}}
+        pool = {"metadata": {"name": "lan"}, "spec": {"ranges": [POOL], "services": self.mode}}
         kind = {"apiVersion": "weaveipam.io/v1", "kind": "WeavePool"}
         await client.create(Kind("weavepools", "weaveipam.io"), {**kind, **pool})
 
@@ -87,12 +89,14 @@ class Weaveipam(LoadBalancer):
 class MetalLB(LoadBalancer):
     """MetalLB from supplied binaries, without FRR and without its webhook."""
 
+    objects: Sequence[Object] = metallb.layer2_pool(POOL)
+    speaker_variables: Sequence[str] = ()
+
     async def install(self, client: Client) -> None:
         await define(client, *metallb.definitions())
         await client.create(NAMESPACES, {"metadata": {"name": metallb.NAMESPACE}})
-        for item in metallb.layer2_pool(POOL):
-            kind = Kind(f"{item['kind'].lower()}s", "metallb.io", "v1beta1", item["kind"])
-            await client.create(kind, item, metallb.NAMESPACE)
+        for item in self.objects:
+            await client.create(metallb.kind_of(item), item, metallb.NAMESPACE)
         # The processes look up their own pods, and the speakers find each other through them.
         for number, name in enumerate(("controller", *self._cluster.daemons)):
             metadata = {"name": name, "labels": {"component": "speaker" if number else name}}
@@ -110,7 +114,7 @@ class MetalLB(LoadBalancer):
         speaker += ["--ml-labels=component=speaker", f"--ml-secret-key-path={self._admin.parent}"]
         for number, (name, node) in enumerate(self._cluster.daemons.items(), 1):
             own = [f"--node-name={name}", f"--pod-name={name}", f"--ml-bindaddr=172.30.0.{number}"]
-            self.nodes[name] = [self._launch(node, "speaker", [*speaker, *own])]
+            self.nodes[name] = [self._launch(node, "speaker", [*self.speaker_variables, *speaker, *own])]
         # The controller uses the same ports as a speaker, so it runs on the client's host.
         host = ["ip", "netns", "exec", str(self._cluster.lab.place("client").namespace)]
         flags = ["--pod-name=controller", "--webhook-mode=disabled"]

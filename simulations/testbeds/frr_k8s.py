@@ -44,7 +44,7 @@ until [ -S /run/frr/zserv.api ]; do sleep 0.1; done
 /usr/lib/frr/bgpd -P 0 -p 0 &
 /usr/lib/frr/bfdd -P 0 &
 until [ -S /run/frr/bgpd.vty ] && [ -S /run/frr/bfdd.vty ]; do sleep 0.1; done
-bash "$1/frr-reloader.sh" &
+env --default-signal=HUP bash "$1/frr-reloader.sh" &
 "$1/status" --node-name "$2" --namespace "$3" --pod-name "frr-k8s-$2" --poll-interval 5s &
 "$1/frr-k8s-controller" --node-name "$2" --namespace "$3" --pod-name "frr-k8s-$2" --metrics-bind-address 0
 """

@@ -31,6 +31,8 @@ import importlib
 import pkgutil
 import sys
 from functools import cache
+from importlib.machinery import ModuleSpec
+from importlib.util import module_from_spec
 from pathlib import Path
 from traceback import extract_tb
 from types import ModuleType
@@ -74,7 +76,8 @@ def _load_file(path: Path) -> ModuleType:
         source = path.read_bytes()
     except OSError as error:
         raise LookupError(f"cannot read the scenario {path}: {error.strerror}") from None
-    module = sys.modules[str(path)] = ModuleType(str(path))  # dataclasses look up their module
+    module = module_from_spec(ModuleSpec(str(path), loader=None))
+    sys.modules[str(path)] = module  # dataclasses look up their module
     module.__file__ = str(path)
     try:
         exec(compile(source, path, "exec", dont_inherit=True), vars(module))  # noqa: S102 - the user's own script

@@ -327,6 +327,16 @@ async def test_pools_of_flags_are_changed_by_no_reload(place: Place) -> None:
     assert before == place.node.pools
 
 
+async def test_a_removed_range_is_named(place: Place) -> None:
+    """A range that `--add-range` has added does not disappear silently."""
+    place.node.pools["p"] = parse_pool({**P, "ranges": [*P["ranges"], "10.9.0.0/24"]})
+    place.said["pool"] = [{**P, "limit": 9}]
+
+    (outcome,) = (await place.reloader.preview()).pools
+
+    assert outcome.detail == "the pool loses 10.9.0.0/24, which the file does not list"
+
+
 async def test_a_preview_changes_nothing(place: Place) -> None:
     """A preview changes nothing, and lists each setting that a reload would change."""
     place.node.pools["r"] = parse_pool({"name": "r", "ranges": ["10.3.0.0/24"]})

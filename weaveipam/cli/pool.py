@@ -139,7 +139,8 @@ def change(*, name: str, clear: tuple[str, ...], drain: bool, timeout: float, **
     replace whole lists. To append to a list, use --add-range, --add-exclude or --add-reserve. Labels and
     preallocations are added to the existing ones; remove them with --label K- and --preallocate NAME=. With
     --range, specify all ranges and their options. With --file, the file and the options replace the entire
-    pool definition.
+    pool definition. If the pool is in a configuration file, make the same change there, because a reload
+    can undo it.
 
     You cannot remove addresses that are in use. If a change frees excluded or reserved addresses, the command
     prints a warning.

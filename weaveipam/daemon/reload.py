@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import takewhile
 
+from ring.address import format_ranges, subtract
 from weaveipam.config.config import Config
 from weaveipam.config.freed_addresses import freed_addresses
 from weaveipam.config.pool_change_order import PoolStep
@@ -33,6 +34,7 @@ from weaveipam.core.protocol.requests.pools import ChangeNetwork, ChangePool, Ge
 from weaveipam.core.protocol.requests.settings import GetKeyring, Keyring, SetInit, SetJoin
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool
+from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.keyring import KeyringEditor
 from weaveipam.errors import ConfigError
 
@@ -269,12 +271,12 @@ class Reloader:
             names.setdefault(pool.outcome, []).append(pool.name)
             if pool.outcome == "refused":
                 self._report(Report.warning("pool-not-reloaded", pool=pool.name, why=pool.detail))
-        listed: Sequence[tuple[str, Sequence[str]]] = (
+        groups: Sequence[tuple[str, Sequence[str]]] = (
             ("applied", result.applied),
             ("restart", result.restart),
             *((outcome, names.get(outcome, ())) for outcome in _LOGGED_OUTCOMES),
         )
-        fields = tuple((key, ",".join(values)) for key, values in listed if values)
+        fields = tuple((key, ",".join(values)) for key, values in groups if values)
         self._report(Report(Level.INFO, "reloaded", fields))
 
 
@@ -295,7 +297,17 @@ def _successful_outcome(step: PoolStep) -> PoolOutcome:
     """Returns the outcome of a pool change to which the members agree."""
     if step.base is None:
         return PoolOutcome(step.wanted.name, "created")
-    return PoolOutcome(step.wanted.name, "changed", freed_addresses(step.base, step.wanted))
+    notes = _describe_removed(step.base, step.wanted), freed_addresses(step.base, step.wanted)
+    return PoolOutcome(step.wanted.name, "changed", ". ".join(filter(None, notes)))
+
+
+def _describe_removed(before: Pool, after: Pool) -> str:
+    """Names the ranges that a pool loses, which a command may have added without editing the file."""
+    removed = []
+    for part in before.ranges:
+        kept = (other.range for other in after.ranges if other.family is part.family)
+        removed += format_ranges(part.family, subtract([part.range], kept))
+    return f"the pool loses {listed(removed)}, which the file does not list" if removed else ""
 
 
 def _with_notes(outcomes: Iterable[PoolOutcome], reload_plan: ReloadPlan) -> tuple[PoolOutcome, ...]:

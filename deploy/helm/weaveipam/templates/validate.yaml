@@ -143,6 +143,7 @@ the tag with which the chart was packaged is always right.
   {{- if and $owner $.Release.IsInstall (not .metadata.deletionTimestamp) }}
     {{- fail (print
       "the release " (base $owner) " is already running, but Helm did not find its history. "
+      "To preview it with helm template, add --is-upgrade. "
       "In a HelmRelease, set storageNamespace: " (dir $owner) ". If the history is lost, run\n"
       "  kubectl -n kube-system annotate deployment weaveipam-controller meta.helm.sh/release-name-\n"
       "and run helm install with --take-ownership, but without --atomic or --rollback-on-failure") }}

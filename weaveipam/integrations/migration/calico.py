@@ -244,8 +244,9 @@ def _pools(ip_pool: Object, source_ranges: _Addresses, faults: list[Fault]) -> I
             "reserve": format_ranges(family, (Range(start, start + 1) for start in edges)),
             "gateway": "none" if gateway is None else format_address(family, gateway),
         }
-        name = str(mapping_field(ip_pool, "metadata").get("name"))
-        yield SourcePool(name, family, cidr, {**defaults, **settings}, reserved, busy, tuple(notes))
+        if not (name := mapping_field(ip_pool, "metadata").get("name")):
+            raise FormatError("metadata.name is missing")  # noqa: TRY301 - like the errors of the calls above
+        yield SourcePool(str(name), family, cidr, {**defaults, **settings}, reserved, busy, tuple(notes))
     except FormatError as error:
         faults.append(Fault(name_of(ip_pool), str(error)))
 

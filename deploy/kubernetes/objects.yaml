@@ -197,8 +197,9 @@ spec:
                   items:
                     type: string
                 fastFailover:
-                  description: Whether a layer 2 address fails over after about 1 second of silence instead of
-                    3. Each failover resets open connections, which would otherwise survive a brief outage.
+                  description: Whether a layer 2 address fails over after its node has not responded for 0.5
+                    seconds instead of 2.6. Each failover resets open connections, which would otherwise
+                    survive a brief outage.
                   type: boolean
                 masquerade:
                   description: 'Whether traffic from its pods to other networks is masqueraded (SNAT) to the

@@ -101,8 +101,8 @@ networkPolicy:
 # Assigns and announces external IPs for Services of type LoadBalancer.
 services:
   enabled: false
-  # Each pool has a name and the fields of a WeavePool's spec. `services` defaults to local, which needs
-  # the preparations in docs/services/local.md, so prefer layer2. For example:
+  # Each pool has a name and the fields of a WeavePool's spec. Always set `services`, usually to layer2.
+  # If you omit it, the mode is local, which needs the preparations in docs/services/local.md. For example:
   #   - {name: lan, ranges: [192.0.2.200-192.0.2.219], services: layer2}
   pools: []
   # Lets nodes announce addresses despite the label node.kubernetes.io/exclude-from-external-load-balancers.

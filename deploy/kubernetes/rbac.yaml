@@ -106,7 +106,8 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [get, list, watch]
-  # To warn about pods that got the wrong addresses, and to report why a node is waiting for its daemon.
+  # To warn about pods that got the wrong addresses, and to report why a node is waiting for its daemon, and
+  # which node announces a Service.
   - apiGroups: [""]
     resources: [events]
     verbs: [create, patch]

@@ -107,6 +107,7 @@ async def start_kubernetes(
     ledger = LedgerWriter(client, config.name, ask)
     run_in_background(stack, pods.follow(), "pods of kubernetes")
     run_in_background(stack, services.follow(), "services of kubernetes")
+    run_in_background(stack, services.events.run(), "events of services")
     run_in_background(stack, bgp.run(), "bgp")
 
     def findings() -> list[Problem]:

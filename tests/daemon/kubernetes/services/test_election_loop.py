@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import json
-from ipaddress import ip_interface
+from dataclasses import replace
+from ipaddress import ip_address, ip_interface
 from pathlib import Path
 from typing import cast
 
 import pytest
 
 from ring.ring import Peer
+from simulations.testbeds.hosts.announcing_cluster import create_service
+from simulations.testbeds.installation import apply, install
 from simulations.testbeds.waiting import async_wait_until
 from support.patience import PATIENCE_S
 from weaveipam.controller.manager import in_background
@@ -27,9 +30,11 @@ from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.daemon.kubernetes.services.election_loop import ElectionLoop
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.snapshot import FILE_NAME, Snapshot, SnapshotWriter
-from weaveipam.kube.access import Access
-from weaveipam.kube.client import Client
-from weaveipam.kube.service_status import Announced
+from weaveipam.kube.access import Access, from_kubeconfig
+from weaveipam.kube.client import EVENTS, Client
+from weaveipam.kube.service_status import SERVICES, Announced
+
+RIGHTS = Path(__file__).parents[4] / "deploy" / "services" / "node-rights.yaml"
 
 
 class BrokenClient:
@@ -171,3 +176,40 @@ async def test_a_repeated_report_needs_no_election(tmp_path: Path) -> None:
             assert await elects(profile(3))
             loop.note_revision()
             assert await elects(profile(3))
+
+
+@pytest.mark.slow
+async def test_a_node_writes_an_event_when_it_takes_an_address(any_kubeconfig: Path, tmp_path: Path) -> None:
+    """A Service gets an event when its address arrives, or is shared with it, but not after a restart."""
+    kept, taken = Announced("192.0.2.5", "local"), Announced("192.0.2.6", "layer2")
+
+    async def report(*held: Announced) -> bytes:
+        addresses = frozenset(ip_address(entry.address) for entry in held)
+        return await loop.poll(profile(1).with_local(held=addresses), None, 0)
+
+    async def events() -> dict[str, tuple[str, str, int]]:
+        listing = await admin.listing(EVENTS, "default", fields="reason=Announcing")
+        return {it["involvedObject"]["uid"]: (it["type"], it["message"], it["count"]) for it in listing.items}
+
+    access = from_kubeconfig([any_kubeconfig])
+    async with Client(access) as admin, asyncio.timeout(PATIENCE_S):
+        token = await install(admin, {})
+        await apply(admin, RIGHTS)
+        await create_service(admin, "kept", [kept], ["a"])
+        await create_service(admin, "taken", [taken], ["a"])
+        await create_service(admin, "routed", [Announced("198.51.100.1", "remote")], ["a"])
+        async with Client(replace(access, certificate=None, key=None, token=token)) as client:
+            loop = ElectionLoop(client, "a", tmp_path, Gossip(a=None).ask)
+            async with in_background(loop.follow()), in_background(loop.events.run()):
+                await async_wait_until(
+                    lambda: report(kept), accept=lambda answer: len(json.loads(answer)["addresses"]) == 3
+                )
+                await report(kept, taken)
+                await create_service(admin, "sharing", [kept], ["a"])
+                written = await async_wait_until(events, accept=lambda found: len(found) >= 2)
+        uids = {it["metadata"]["name"]: it["metadata"]["uid"] for it in (await admin.listing(SERVICES)).items}
+
+    assert written == {
+        uids["taken"]: ("Normal", "node a announces 192.0.2.6", 1),
+        uids["sharing"]: ("Normal", "node a announces 192.0.2.5", 1),
+    }

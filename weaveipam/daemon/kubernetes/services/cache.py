@@ -92,6 +92,8 @@ class ServiceCache:
         self._changed = changed
         self._services: dict[str, AnnouncedService] | None = None
         """The announced Services without their endpoints, by name. None until they are listed."""
+        self._uids: dict[str, str] = {}
+        """The UID of each announced Service, by name."""
         self._servers: dict[str, Object] | None = None
         """The EndpointSlices of the API server, by UID. None until they are listed."""
         self._pending = set(known)
@@ -120,6 +122,13 @@ class ServiceCache:
     def denied_at(self) -> float:
         """Since when the daemon has lacked permissions although Services are enabled, or infinity."""
         return min(self._denials.values(), default=math.inf)
+
+    def metadata_of(self, service: str) -> Object | None:
+        """Returns the name, namespace and UID of an announced Service, or None unless it has been listed."""
+        if service not in self._uids:
+            return None
+        namespace, name = service.split("/")
+        return {"name": name, "namespace": namespace, "uid": self._uids[service]}
 
     def take_changes(self) -> ServiceChanges | None:
         """Returns the changes since the last call, or None until all initial lists have arrived."""
@@ -182,6 +191,7 @@ class ServiceCache:
         """Drops all cached objects, because Services are disabled."""
         self._pending.update(self._services or ())
         self._services, self._servers, self._is_disabled = None, None, True
+        self._uids.clear()
         self._changed()
 
     async def _watch_slices(self, labels: str, version: str, note: Callable[[Changes], None]) -> None:
@@ -247,8 +257,9 @@ class ServiceCache:
         names = services.keys() if changes.version else {*map(_name_of, (*changes.items, *changes.deleted))}
         removed = [name for name in names if name in services and name not in announced]
         for name in removed:
-            del services[name]
+            del services[name], self._uids[name]
         services.update(announced)
+        self._uids |= {_name_of(item): item["metadata"]["uid"] for item in changes.items if "service" in item}
         # The other Services become pending when their endpoints have been listed.
         self._pending.update(filter(self._endpoints.is_listed, announced), removed)
         self._endpoints.update_wanted(announced, removed)

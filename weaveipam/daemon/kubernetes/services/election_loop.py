@@ -31,6 +31,7 @@ from weaveipam.core.protocol.requests.status import (
 )
 from weaveipam.daemon.kubernetes.services.cache import ServiceCache
 from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs, Outcome
+from weaveipam.daemon.kubernetes.services.events import AnnouncingEvents
 from weaveipam.daemon.kubernetes.services.model import Advertising, AnnouncedService
 from weaveipam.daemon.kubernetes.services.outages import AnnouncementState, OutageTimer
 from weaveipam.daemon.kubernetes.services.presence import ClusterView
@@ -111,6 +112,10 @@ class ElectionLoop:
         self._addresses: dict[str, Sequence[AnnouncedService]] = {}
         """All Service addresses, accumulated from `Outcome.addresses`."""
         self._outages = OutageTimer()
+        self.events = AnnouncingEvents(
+            client, name, self._state.results.services_of, self._services.metadata_of
+        )
+        """Run it in a task of its own, so that its failure cannot stop the election."""
 
     def has(self, address: str) -> bool:
         """Returns whether an address, in canonical form, belongs to a Service."""
@@ -250,6 +255,8 @@ class ElectionLoop:
         async with self._stepped:
             outcome = await asyncio.to_thread(state.step, inputs, time.monotonic())
             self._publish(outcome)
+            if inputs.report is not None:
+                self.events.update(inputs.report.local.held, outcome.addresses)
             self._inputs, self._stored = inputs, None
             if outcome.profile is not None:
                 await self._ask(SetProfile(outcome.profile))

@@ -184,6 +184,10 @@ class ElectionResults:
         device = fault.device if fault.effect == "local-only" else ""
         return not fault.version or (device, fault.version) in self._needs
 
+    def services_of(self, address: str) -> Collection[str]:
+        """Returns the names of the Services that use an address."""
+        return self._users.get(address, {}).keys()
+
     def services_on_interface(self, address: str) -> tuple[AnnouncedService, ...] | None:
         """Returns an address's Services if it is on an interface of this node. None if no Service has it."""
         if not (names := self._users.get(address)):

@@ -1,0 +1,109 @@
+"""
+Writes an event on a Service when this node takes its address, so that `kubectl describe` names the node.
+
+The events follow the addresses that the host holds, and not the election, because an elected node may fail to
+take an address. Only `layer2` and `local` addresses are held, so only one node writes each event. A separate
+task writes the events, and a failover never waits for it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Iterable
+
+from weaveipam.core.protocol.node_profile import Address
+from weaveipam.daemon.kubernetes.services.model import parse_address
+from weaveipam.errors import ConfigError
+from weaveipam.kube.client import ApiError, ApiUnreachableError, Client, Object
+from weaveipam.kube.events import Event, write_event
+from weaveipam.kube.service_status import SERVICES
+
+REASON = "Announcing"
+PAUSE_S = 0.2
+"""Seconds before each event. If a node takes 500 addresses at once, their events take 100 seconds."""
+RETRY_S = 10.0
+"""Seconds before the next attempt if the API server is unreachable. It may have run on the failed node."""
+
+
+class AnnouncingEvents:
+    """
+    Queues an event for each Service whose address arrives on this node. `run` writes the events.
+
+    Args:
+        client: The API client. If it lacks permission to write events, they are dropped silently.
+        node: The name of this node.
+        services_of: Returns the names of the Services that use an address.
+        metadata_of: Returns the name, namespace and UID of a Service, or None if they are unknown.
+    """
+
+    def __init__(
+        self,
+        client: Client,
+        node: str,
+        services_of: Callable[[str], Collection[str]],
+        metadata_of: Callable[[str], Object | None],
+    ) -> None:
+        self._client = client
+        self._node = node
+        self._services_of = services_of
+        self._metadata_of = metadata_of
+        self._held: frozenset[Address] | None = None
+        """The addresses of the latest `update`, or None before the first one."""
+        self._inherited: set[str] = set()
+        """The addresses that the host held before this daemon started, until their Services are known."""
+        self._services: dict[str, set[str]] = {}
+        """The Services of each held address."""
+        self._queue: dict[tuple[str, str], None] = {}
+        """The address and the Service of each event to write, oldest first."""
+        self._is_queued = asyncio.Event()
+
+    def update(self, held: frozenset[Address], changed: Iterable[str]) -> None:
+        """Takes the addresses that the host holds, and the addresses whose Services may have changed."""
+        if self._held is None:
+            self._inherited = set(map(str, held))
+        moved = held.symmetric_difference(self._held or ())
+        self._held = held
+        for address in sorted({*map(str, moved), *changed}):
+            if parse_address(address) in held:
+                self._note_held(address)
+            else:
+                self._inherited.discard(address)
+                self._services.pop(address, None)
+
+    def _note_held(self, address: str) -> None:
+        before = self._services.get(address, set())
+        services = self._services[address] = set(self._services_of(address))
+        if services and address in self._inherited:
+            self._inherited.remove(address)
+            return
+        for service in sorted(services - before):
+            self._queue[address, service] = None
+            self._is_queued.set()
+
+    async def run(self) -> None:
+        """Writes the queued events until cancelled."""
+        while await self._is_queued.wait():
+            await asyncio.sleep(PAUSE_S)
+            await self._write_next()
+            if not self._queue:
+                self._is_queued.clear()
+
+    async def _write_next(self) -> None:
+        """Writes the oldest event that is still true, and drops the outdated ones before it."""
+        while self._queue:
+            address, service = next(iter(self._queue))
+            del self._queue[address, service]
+            metadata = self._metadata_of(service)
+            if metadata is not None and service in self._services.get(address, ()):
+                await self._write(address, service, metadata)
+                return
+
+    async def _write(self, address: str, service: str, metadata: Object) -> None:
+        event = Event(REASON, f"node {self._node} announces {address}", is_warning=False)
+        try:
+            await write_event(self._client, SERVICES, metadata, event, component="weaveipam", host=self._node)
+        except ApiUnreachableError:
+            self._queue[address, service] = None
+            await asyncio.sleep(RETRY_S)
+        except (ApiError, ConfigError):
+            pass  # the event is only informative, and `weaveipam announcements` shows the same

@@ -9,7 +9,6 @@ from weaveipam.core.protocol.records import Lent
 from weaveipam.core.protocol.requests.conflicts import ReportPodMismatches, UnallocatedPod
 from weaveipam.core.protocol.requests.network import NodeNetwork, ReportNetwork
 from weaveipam.core.protocol.values import Allocation, ClusterGenesis, Loan, Pool, PoolRange, RingId
-from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.audit import audit, pod_problems, unreachable_owners
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
@@ -32,10 +31,10 @@ def made() -> LocalState:
     """A daemon with half of two neighbouring pools. One address is in use, and another is lent."""
     local = LocalState(ME, AllocationSettings())
     local.join_cluster(BIRTH)
-    taken = AllocationManager(local).take(PoolSlice("blue", V4), 1, (), cooling=False)
+    taken = local.pools.take(PoolSlice("blue", V4), 1, (), cooling=False)
     assert taken is not None
     assigned = local.pools.assigned(V4, taken.range)
-    AllocationManager(local).add(Allocation("k", "default", (assigned,), durable=False))
+    local.add_allocation(Allocation("k", "default", (assigned,), durable=False))
     local.lend([Lent(Loan(V4, Range(5, 6), "l"), OTHER)], 100.0)
     return local
 

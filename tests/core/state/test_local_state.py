@@ -25,7 +25,6 @@ from weaveipam.core.protocol.records import (
     RecordKey,
 )
 from weaveipam.core.protocol.values import Allocation, Assigned, ClusterGenesis, Loan, Pool, PoolRange, RingId
-from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings
@@ -68,19 +67,15 @@ class World:
         match kind:
             case 0 | 1 | 6:
                 block = 1 << (size.bit_length() - 1) if kind == 6 else 1
-                what = AllocationManager(local).take(BLUE, block, (), cooling=kind != 0)
+                what = local.pools.take(BLUE, block, (), cooling=kind != 0)
                 if what is not None:
                     one = local.pools.assigned(V4, what.range)
                     self.persist(
-                        [
-                            AllocationManager(local).add(
-                                Allocation(f"k{self.now}", "default", (one,), durable=False)
-                            )
-                        ]
+                        [local.add_allocation(Allocation(f"k{self.now}", "default", (one,), durable=False))]
                     )
             case 2:
                 held = local.allocations.at(V4, at)
-                self.persist(AllocationManager(local).release([held] if held else [], self.now))
+                self.persist(local.release_allocations([held] if held else [], self.now))
             case 3:
                 self.persist(local.end_cooldowns(self.now))
                 self.persist(local.coalesce(self.now))
@@ -99,7 +94,7 @@ class World:
 
     def taken(self, addresses: Range) -> Assigned:
         """Take an aligned block that is free or cooling."""
-        taken = AllocationManager(self.local).take(BLUE, addresses.size, [addresses], cooling=True)
+        taken = self.local.pools.take(BLUE, addresses.size, [addresses], cooling=True)
         assert taken is not None
         assert taken.range == addresses
         return self.local.pools.assigned(V4, addresses)
@@ -150,10 +145,10 @@ def test_the_rest_of_a_cooling_block_cools_after_a_restart() -> None:
     world = World()
     for block in (Range(4, 8), Range(8, 12), Range(12, 16)):
         held = Allocation(f"k{block.start}", "default", (world.taken(block),), durable=False)
-        world.persist([AllocationManager(world.local).add(held)])
-        world.persist(AllocationManager(world.local).release([held], 1.0))
+        world.persist([world.local.add_allocation(held)])
+        world.persist(world.local.release_allocations([held], 1.0))
     part = Allocation("part", "default", (world.taken(Range(4, 6)),), durable=False)
-    world.persist([AllocationManager(world.local).add(part)])
+    world.persist([world.local.add_allocation(part)])
     given = world.local.pools.spaces[BLUE].space.donate(2, [Range(10, 12)], cooling=True)
     assert given is not None
     world.persist([world.local.transfer_ownership(V4, given, OTHER).persist])
@@ -168,7 +163,7 @@ def test_surplus_records_are_deleted() -> None:
     """Records of addresses that cannot cool here are deleted."""
     world = World()
     held = Allocation("k", "default", (world.taken(Range(4, 6)),), durable=False)
-    world.persist([AllocationManager(world.local).add(held)])
+    world.persist([world.local.add_allocation(held)])
     said = Cooling(V4, Range(4, 12))
     world.disk[said.record_key] = said
     again = world.restored()
@@ -195,7 +190,7 @@ def test_a_new_identity_keeps_only_allocations(todo: list[tuple[int, int, int]])
     assert list(world.local.allocations) == list(again.allocations)
     assert all(map(again.foreign.includes, again.allocations))
     assert (0, 0, 0) == (pool_space.owned, pool_space.space.free_count, pool_space.space.cooling_count)
-    assert AllocationManager(again).release(again.allocations, world.now) or not world.local.allocations
+    assert again.release_allocations(again.allocations, world.now) or not world.local.allocations
     assert (0, 0) == (pool_space.used, pool_space.space.cooling_count)
 
 
@@ -237,7 +232,7 @@ def test_all_choose_the_same_of_two_equal_tokens() -> None:
     change = world.local.merge(V4, Ring.of([Run(at, at + 1, Token(0, 0), OTHER, OTHER)]))
     world.persist([change.persist, *world.local.announce(change, 1.0)])
     assert world.local.foreign.includes(held)
-    world.persist(AllocationManager(world.local).release([held], 1.0))
+    world.persist(world.local.release_allocations([held], 1.0))
 
     assert at not in cooling(world.local)
 
@@ -254,7 +249,7 @@ def test_lost_addresses_are_reported_and_stay_allocated() -> None:
     assert "ownership-lost" in events
     assert [held] == list(world.local.allocations)
     assert (0, 0) == (pool_space.owned, pool_space.space.free_count)
-    world.persist(AllocationManager(world.local).release([held], 2.0))
+    world.persist(world.local.release_allocations([held], 2.0))
     assert (0, 0) == (pool_space.used, pool_space.space.cooling_count)
 
 
@@ -314,7 +309,7 @@ def test_a_lease_whose_ranges_are_not_on_disk_yet_stays_leased() -> None:
     held = Allocation("k", "default", (Assigned("blue", Family.V4, Range(3, 4), 27, None),), durable=False)
     local = LocalState(ME, SETTINGS)
     local.restore(BIRTH, BIRTH.pools, [Leased(held)], 0.0)
-    taken = [AllocationManager(local).take(BLUE, 1, (), cooling=True) for _ in range(SIZE)]
+    taken = [local.pools.take(BLUE, 1, (), cooling=True) for _ in range(SIZE)]
 
     assert held == local.allocations.at(V4, 3)
     assert Range(3, 4) not in {allocated.range for allocated in taken if allocated is not None}

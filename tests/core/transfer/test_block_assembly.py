@@ -19,7 +19,6 @@ from weaveipam.core.protocol.messages.transfer import (
     SpaceRefusal,
 )
 from weaveipam.core.protocol.values import ClusterGenesis, Pool, PoolRange, RingId
-from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings
@@ -114,7 +113,7 @@ def test_free_pieces_are_found_and_then_requested() -> None:
     assert world.assembly.is_whole
     world.assembly.end()
     assert world.collecting is None
-    taken = AllocationManager(world.local).take(BLUE, 32, (), cooling=False)
+    taken = world.local.pools.take(BLUE, 32, (), cooling=False)
     assert taken is not None
     assert taken.range == Range(0, 32)
 

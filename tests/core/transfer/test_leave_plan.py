@@ -11,7 +11,6 @@ from ring.address import Family, Range, subtract, union
 from ring.ring import Peer, Ring, Run, Token
 from weaveipam.core.protocol.records import Departing
 from weaveipam.core.protocol.values import Allocation, Assigned, ClusterGenesis, Pool, PoolRange, RingId
-from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings
@@ -40,13 +39,11 @@ def holding(*owners: Peer, size: int = SIZE, families: tuple[Family, ...] = (Fam
 def allocate(local: LocalState, key: str, *places: tuple[RingId, Range]) -> None:
     """Allocate addresses to a key."""
     for ring, addresses in places:
-        taken = AllocationManager(local).take(
-            PoolSlice("blue", ring), addresses.size, [addresses], cooling=False
-        )
+        taken = local.pools.take(PoolSlice("blue", ring), addresses.size, [addresses], cooling=False)
         assert taken is not None
         assert taken.range == addresses
     assigned = tuple(Assigned("blue", ring.family, addresses, 24, None) for ring, addresses in places)
-    AllocationManager(local).add(Allocation(key, "default", assigned, durable=True))
+    local.add_allocation(Allocation(key, "default", assigned, durable=True))
 
 
 def planned(local: LocalState, receivers: Sequence[Peer] = OTHERS) -> list[RangeBundle]:

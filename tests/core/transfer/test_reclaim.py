@@ -31,7 +31,6 @@ from weaveipam.core.protocol.values import (
     PoolRange,
     RingId,
 )
-from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings
@@ -70,10 +69,10 @@ class Side:
 
     def use(self, key: str, at: int) -> Allocation:
         """Allocate a free address to a key."""
-        taken = AllocationManager(self.local).take(BLUE, 1, [Range(at, at + 1)], cooling=True)
+        taken = self.local.pools.take(BLUE, 1, [Range(at, at + 1)], cooling=True)
         assert taken is not None
         allocation = Allocation(key, "default", (self.local.pools.assigned(V4, taken.range),), durable=False)
-        AllocationManager(self.local).add(allocation)
+        self.local.add_allocation(allocation)
         return allocation
 
     def free(self) -> int:
@@ -131,7 +130,7 @@ def test_addresses_are_reserved_for_a_daemon_that_is_not_admitted() -> None:
     assert isinstance(persist, Persist)
     assert messages([answer]) == [SpaceRefusal(asked.request, RefusalReason.NOT_READY)]
     assert owner.free() == 15
-    assert AllocationManager(owner.local).take(BLUE, 1, [Range(3, 4)], cooling=True) is None
+    assert owner.local.pools.take(BLUE, 1, [Range(3, 4)], cooling=True) is None
     later = SETTINGS.loan_s - 0.1
     assert messages(owner.reclaimer.handle_request(user.header, asked, later)) == messages([answer]), (
         "a repeat writes nothing"
@@ -170,7 +169,7 @@ def test_an_address_with_two_users_is_reported_at_both() -> None:
     reports = [step for step in (*steps, *(here or ())) if isinstance(step, Report)]
     assert ["address-in-use-twice"] * 2 == [report.event for report in reports]
     assert user.reclaimer.conflicting_key(Loan(V4, Range(3, 4), "web"), B) == "db"
-    AllocationManager(owner.local).release([other], 1.0)
+    owner.local.release_allocations([other], 1.0)
     (again,) = messages(user.reclaimer.wake(user.reclaimer.wake_at))
     assert isinstance(again, SpaceRequest)
 
@@ -237,7 +236,7 @@ def test_a_release_ends_the_reservation() -> None:
     assert isinstance(asked, SpaceRequest)
     owner.reclaimer.handle_request(user.header, asked, 1.0)
     assert user.reclaimer.foreign_in_use() == (Loan(V4, Range(3, 4), "web"),)
-    AllocationManager(user.local).release([held], 1.0)
+    user.local.release_allocations([held], 1.0)
     (released,) = messages(user.reclaimer.wake(1.0))
     assert released == replace(asked, within=())
     assert user.reclaimer.foreign_in_use() == ()

@@ -51,7 +51,6 @@ from weaveipam.core.requests.allocator import Allocator
 from weaveipam.core.requests.cluster_keys import ClusterKeys
 from weaveipam.core.requests.pool_choice import _implied_by_ranges
 from weaveipam.core.requests.routing import Routing
-from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.audit import audit
 from weaveipam.core.state.coalescer import Coalescer
 from weaveipam.core.state.expiry import Expirations
@@ -230,7 +229,7 @@ DEFECTS = (
         "last-block-kept-back",
         "A daemon with exactly as many free addresses as are requested asks others first.",
         Mutation(
-            AllocationManager.take,
+            Pools.take,
             "pool_space.space.allocate_block(..., ..., packed=packed)",
             "pool_space.space.allocate_block(..., ..., packed=packed)"
             " if cooling or pool_space.space.free_count > size else None",
@@ -470,7 +469,7 @@ DEFECTS = (
         "name-kept-for-durable-only",
         "A sticky name keeps its address only if the allocation was durable.",
         Mutation(
-            AllocationManager.release,
+            LocalState.release_allocations,
             "allocation.name and not (...)",
             "allocation.durable and not allocation.is_idle",
         ),
@@ -515,7 +514,7 @@ DEFECTS = (
     defect(
         "released-lease-kept-on-disk",
         "A released allocation stays on disk, and is back after the next restart.",
-        Mutation(AllocationManager.release, "tuple(ended)", "()"),
+        Mutation(LocalState.release_allocations, "tuple(ended)", "()"),
         caught_by="durability liveness node",
         seed=3,
     ),
@@ -542,8 +541,8 @@ DEFECTS = (
         "A client gets its address, and the allocation is not stored.",
         Mutation(
             Allocator._attempt,
-            "self._allocation_manager.add(..., ...)",
-            "replace(self._allocation_manager.add(..., ...), put=())",
+            "self._local.add_allocation(..., ...)",
+            "replace(self._local.add_allocation(..., ...), put=())",
         ),
         caught_by="durability uniqueness local node",
         seed=1,
@@ -612,8 +611,8 @@ DEFECTS = (
     defect(
         "taken-back-is-lost",
         "Addresses taken for a request that then could not be served in full are never free again.",
-        Mutation(AllocationManager.put_back, "pool_space.space.add(...)", "None"),
-        Mutation(AllocationManager.put_back, "pool_space.space.resume_cooldown(..., ...)", "None"),
+        Mutation(Pools.put_back, "pool_space.space.add(...)", "None"),
+        Mutation(Pools.put_back, "pool_space.space.resume_cooldown(..., ...)", "None"),
         caught_by="fenced work liveness bounded",
         seed=13,
     ),

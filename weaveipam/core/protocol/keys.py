@@ -52,6 +52,17 @@ def interface_of(key: str) -> str:
     return f"{match['network']}/{match['ifname']}" if match else ""
 
 
+def network_prefix(key: str) -> str:
+    """
+    Returns the prefix that a container's key shares with all other keys of its CNI network.
+
+    >>> network_prefix("cni/storage/4f2a/net1")
+    'cni/storage/'
+    """
+    prefix, *_ = key.rsplit("/", 2)
+    return f"{prefix}/"
+
+
 def are_siblings(key: str, other: str) -> bool:
     """Returns whether two keys belong to different interfaces of the same container."""
     first, second = _ATTACHMENT.fullmatch(key), _ATTACHMENT.fullmatch(other)

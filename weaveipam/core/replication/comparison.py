@@ -22,7 +22,6 @@ from weaveipam.core.protocol.effects import Durability, Persist, Step
 from weaveipam.core.protocol.records import Leased, Receipt
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.replication.replica_set import SELF_QUORUM_ELECTORS_MAX
-from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, is_present
 from weaveipam.core.state.newest_record import Newest, apply_newest, drop_outdated, is_same
@@ -79,8 +78,7 @@ class Comparison:
         for allocation in self._unverified:
             has_stayed = allocations.get(allocation.network, allocation.key) is allocation
             if has_stayed and (allocation in unreplicated or allocations.receipts.of(allocation) is None):
-                manager = AllocationManager(self._local)
-                steps.append(manager.update(allocation, as_unconfirmed(allocation), self._now))
+                steps.append(self._local.update_allocation(allocation, as_unconfirmed(allocation), self._now))
         return steps
 
     def _survives(self, allocation: Allocation, record: NameRecord | None, *, is_known: bool) -> bool:

@@ -57,7 +57,6 @@ from weaveipam.core.requests.cluster_keys import ClusterKeys
 from weaveipam.core.requests.confirmation import Confirmation
 from weaveipam.core.requests.node_block_limits import NodeBlockLimits
 from weaveipam.core.requests.releases import Releases
-from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.changes import Changes
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import Advise, MembershipView, is_present, no_advice
@@ -102,7 +101,6 @@ class AddressManager:
         self._rng = rng
         self.local = LocalState(me, settings, advise)
         self.readiness = self.local.readiness
-        self._allocation_manager = AllocationManager(self.local)
         self.waiting = WaitingClients()
         self.donor = Donor(membership, rng, self.local)
         self.rollback = RollbackWitness(me, settings, membership, process, self.readiness)
@@ -222,7 +220,7 @@ class AddressManager:
         ):
             changes, self.local.changes = self.local.changes, Changes()
             steps += self._apply_changes(changes, frozenset(ended), now)
-        return [*steps, *self._allocation_manager.save_receipts()]
+        return [*steps, *self.local.allocations.save_receipts()]
 
     def _blocks_changed(self) -> bool:
         """Returns whether requests are waiting, and the state of this node's blocks has changed."""

@@ -26,7 +26,6 @@ from weaveipam.core.requests.replies import Replies
 from weaveipam.core.requests.resolve import resolve
 from weaveipam.core.requests.shortage import Shortage
 from weaveipam.core.requests.supply import Supply, allocation_for
-from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.sticky_names import sticky_name_of
 from weaveipam.core.transfer.search import Searches
@@ -50,7 +49,6 @@ class Allocator:
         self._local = local
         self._waiting = waiting
         self._recall = recall
-        self._allocation_manager = AllocationManager(local)
         self.replies = Replies(local, waiting)
         self.shortage = Shortage(local, self.replies, searches, block_limits, names)
         self.supply = Supply(local, searches, self.shortage, block_limits)
@@ -93,7 +91,7 @@ class Allocator:
         if request.dry_run:
             self.supply.put_back(taken)
         else:
-            steps.append(self._allocation_manager.add(allocation, request.boot))
+            steps.append(self._local.add_allocation(allocation, request.boot))
             steps += self.supply.use(taken, request, allocation, now)
         return [*steps, *self.replies.respond(waiting, allocation, now)]
 

@@ -22,7 +22,6 @@ from weaveipam.core.replication.name_claims import NameClaims
 from weaveipam.core.requests.confirmation import Confirmation, Verdict
 from weaveipam.core.requests.resolve import repeated, resolve, satisfies
 from weaveipam.core.requests.shared_allocations import join
-from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import Pools
 from weaveipam.core.state.sticky_names import (
@@ -51,7 +50,6 @@ class ClusterKeys:
         self._waiting = waiting
         self._donor = donor
         self._confirmation = confirmation
-        self._allocation_manager = AllocationManager(local)
 
     def handle_request(self, header: Header, request: SpaceRequest, now: float) -> list[Step]:
         """
@@ -73,7 +71,7 @@ class ClusterKeys:
             case Verdict.CONFIRMED:
                 return self._reply_with_allocation(header, request, allocation, now)
             case Verdict.LOST:
-                return [*self._allocation_manager.release([allocation], now, Ending.CONFLICT), *not_ready]
+                return [*self._local.release_allocations([allocation], now, Ending.CONFLICT), *not_ready]
             case _:
                 self._confirmation.ask(now)
                 return not_ready
@@ -102,7 +100,7 @@ class ClusterKeys:
         if request.durable:
             if not self._names.may_make_durable(allocation, now):
                 return refuse(header, request, RefusalReason.NOT_READY)
-            allocation, persist = self._allocation_manager.renew(allocation, now, durable=True, ttl_s=None)
+            allocation, persist = self._local.renew_allocation(allocation, now, durable=True, ttl_s=None)
             if persist is not None:
                 steps.append(persist)
         # The name stays here, so the reply is a refusal that carries the allocation.

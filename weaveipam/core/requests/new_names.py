@@ -24,8 +24,8 @@ from weaveipam.core.requests.resolve import AddressQuery, name_query
 from weaveipam.core.requests.shortage import Shortage
 from weaveipam.core.requests.supply import Supply, allocation_for
 from weaveipam.core.requests.swap import exchange, reusable_addresses
-from weaveipam.core.state.allocation_manager import AllocationManager, Taken
 from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.pools import Taken
 from weaveipam.core.state.sticky_names import as_provisional, lacks_name_pool, name_place, sticky_name_of
 from weaveipam.core.transfer.waiting_clients import WaitingClient
 
@@ -48,7 +48,6 @@ class NewNames:
         self._shortage = shortage
         self._names = names
         self._attempt = attempt
-        self._allocation_manager = AllocationManager(local)
 
     def allocate(
         self,
@@ -132,7 +131,7 @@ class NewNames:
                 # Raise the token, so that the name's new record supersedes earlier ones.
                 steps += self._local.restate(*allocation.name_place, now)
         steps.append(
-            self._allocation_manager.add(allocation, boot)
+            self._local.add_allocation(allocation, boot)
             if replaced is None
             else exchange(self._local, replaced, allocation, now)
         )

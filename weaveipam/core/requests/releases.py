@@ -19,7 +19,6 @@ from weaveipam.core.requests import shared_allocations
 from weaveipam.core.requests.confirmation import Confirmation, Verdict
 from weaveipam.core.requests.explain import format_allocation
 from weaveipam.core.requests.replies import Replies
-from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.sticky_names import released_name_place
@@ -44,7 +43,6 @@ class Releases:
         self._names = names
         self._recall = recall
         self._confirmation = confirmation
-        self._allocation_manager = AllocationManager(local)
 
     def release(self, request_id: int, request: Release, now: float) -> list[Step]:
         """Releases the allocation of a key or of an address, and rejects the key's waiting requests."""
@@ -103,7 +101,7 @@ class Releases:
         Idle sticky names are not affected.
         """
         if request.boot:
-            unused, steps = self._allocation_manager.find_from_earlier_boots(request)
+            unused, steps = self._local.allocations.find_from_earlier_boots(request)
         else:
             unused, steps = shared_allocations.collect(self._local.allocations, request)
         ending = Ending.REBOOTED if request.boot else Ending.COLLECTED
@@ -117,7 +115,7 @@ class Releases:
         ending: Ending,
         name: Place | None = None,
     ) -> list[Step]:
-        steps = self._allocation_manager.release(allocations, now, ending)
+        steps = self._local.release_allocations(allocations, now, ending)
         steps.append(Reply(request_id, Released(allocations)))
         if name is not None:
             steps += self._names.release(name, was_here=bool(allocations))
@@ -130,11 +128,11 @@ class Releases:
 
     def wake(self, now: float) -> list[Step]:
         """Releases expired allocations, and idle sticky names whose addresses another node now owns."""
-        expired = self._allocation_manager.take_expired(now)
+        expired = self._local.allocations.take_expired(now)
         lost = self._local.foreign.idle_names()
         if not expired and not lost:
             return []
-        steps = self._allocation_manager.release((*expired, *lost), now, Ending.EXPIRED)
+        steps = self._local.release_allocations((*expired, *lost), now, Ending.EXPIRED)
         for allocation in expired:
             key, network, text = allocation.key, allocation.network, format_allocation(allocation)
             steps.append(Report.info("lease-expired", key=key, network=network, addresses=text))

@@ -24,7 +24,6 @@ from weaveipam.core.requests.new_names import NewNames
 from weaveipam.core.requests.replies import Attempt, Replies
 from weaveipam.core.requests.resolve import AddressQuery, repeated, resolve, satisfies
 from weaveipam.core.requests.supply import allocation_for
-from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.sticky_names import is_provisional, sticky_name_of
 from weaveipam.core.transfer.waiting_clients import WaitingClient
@@ -48,7 +47,6 @@ class Repeats:
         self._names = names
         self._new_names = new_names
         self._attempt = attempt
-        self._allocation_manager = AllocationManager(local)
 
     def respond(self, waiting: WaitingClient, existing: Allocation, now: float) -> list[Step]:
         """Responds to a request with its existing allocation, rejects it, or leaves it waiting."""
@@ -92,7 +90,7 @@ class Repeats:
             )
             return self._replies.refuse(waiting, Refusal(Reason.CONFLICT, detail))
         return [
-            *self._allocation_manager.release((existing,), now, Ending.CONFLICT),
+            *self._local.release_allocations((existing,), now, Ending.CONFLICT),
             *self._attempt(waiting, now),
         ]
 
@@ -132,7 +130,7 @@ class Repeats:
         elif existing.key == key:
             if request.cluster_wide and request.durable and not self._names.may_make_durable(existing, now):
                 return self._replies.wait_for_electors(waiting)
-            allocation, persist = self._allocation_manager.renew(
+            allocation, persist = self._local.renew_allocation(
                 existing,
                 now,
                 durable=request.durable,
@@ -146,7 +144,7 @@ class Repeats:
             return self._replies.wait_for_electors(waiting)
         else:
             allocation = allocation_for(request, existing.addresses, existing.name)
-            persist = self._allocation_manager.move_to_key(existing, allocation, request.boot)
+            persist = self._local.allocations.move_to_key(existing, allocation, request.boot)
             self._local.allocations.expirations.begin(now)
         attached = shared_allocations.attach(self._local.allocations, allocation, request)
         return [*filter(None, (persist, attached)), *self._replies.respond(waiting, allocation, now)]

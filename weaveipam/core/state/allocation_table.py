@@ -19,9 +19,11 @@ from typing import TypeAlias
 from ring.address import Range, meeting, union
 from ring.ring import Token
 from weaveipam.core.protocol.decisions import RingRanges
+from weaveipam.core.protocol.effects import Durability, Persist
 from weaveipam.core.protocol.keys import GATEWAY
 from weaveipam.core.protocol.messages.voting import AddressUse
 from weaveipam.core.protocol.records import Leased
+from weaveipam.core.protocol.requests.allocation import Collect
 from weaveipam.core.protocol.requests.history import Ending, Transition
 from weaveipam.core.protocol.values import MANAGED_BY_SERVICES, Allocation, Loan, RingId, by_ring
 from weaveipam.core.state.expiry import Expirations
@@ -31,6 +33,9 @@ from weaveipam.core.state.replicas import is_name_place, is_replicated, record_p
 
 PlaceQueue: TypeAlias = dict[Place, Token | None]
 """Places whose records must be updated, oldest first, each with the token of a record that has ended."""
+
+EXPIRED_MAX = 1024
+"""The most allocations that expire in one call, so that clients are served between batches."""
 
 _ring = lru_cache(RingId)
 """
@@ -348,6 +353,62 @@ class AllocationTable:
             if addresses.size > 1:
                 self._block_starts[ring].remove(addresses.start)
 
+    def move_to_key(
+        self, old: Allocation, allocation: Allocation, boot: str = "", ending: Ending = Ending.RELEASED
+    ) -> Persist:
+        """
+        Replaces `old` with `allocation`, which has the same addresses under another key.
+
+        Commit the write before responding.
+        """
+        self.remove(old, ending)
+        self.add(allocation, boot)
+        return Persist((Leased(allocation, boot),), (Leased(old).record_key,), durability_of(old, allocation))
+
+    def find_from_earlier_boots(self, request: Collect) -> tuple[tuple[Allocation, ...], list[Persist]]:
+        """
+        Finds the allocations of pods from earlier boots of the host, which the caller should release.
+
+        Durable allocations, idle sticky names, and imported allocations (which have no labels) do not belong
+        to pods, and are never returned. Those that the request keeps are assigned to the current boot.
+
+        COMPAT(0.1.0, stored): an allocation without a boot ID is assigned to the current boot, and stored
+        again.
+
+        Returns:
+            The allocations from earlier boots, and the write that stores any newly assigned boot IDs.
+        """
+        keep = frozenset(request.keep)
+        earlier, current = [], []
+        for pod in self.starting_with(request.network, request.prefix):
+            key = pod.network, pod.key
+            boot = self.boots.get(key)
+            if pod.durable or pod.is_idle or boot == request.boot or not (boot or pod.labels):
+                continue
+            if boot and keep.isdisjoint(self.containers.get(key) or (pod.key,)):
+                earlier.append(pod)
+            else:
+                self.boots[key] = request.boot
+                current.append(pod)
+        records = tuple(map(self.record_of, current))
+        return tuple(earlier), [Persist(records, (), durability_of(*current))] if records else []
+
+    def take_expired(self, now: float) -> tuple[Allocation, ...]:
+        """Returns up to `EXPIRED_MAX` allocations whose `ttl` has expired. The caller must release them."""
+        self.expirations.begin(now)
+        expired = (self.get(network, key) for network, key in self.expirations.take_expired(now, EXPIRED_MAX))
+        return tuple(allocation for allocation in expired if allocation is not None)
+
+    def save_receipts(self) -> list[Persist]:
+        """
+        Returns the write that saves which allocations are known to be replicated (see `receipts`).
+
+        The write need not survive a power loss. An allocation that has lost its receipt is merely treated as
+        if it had not been replicated yet.
+        """
+        records = tuple(map(self.record_of, self.receipts.take_unsaved()))
+        return [Persist(records, (), Durability.PROCESS)] if records else []
+
     def _record_transition(self, allocation: Allocation, ending: Ending | None) -> None:
         """Records for the history that an allocation has ended, or has begun if `ending` is None."""
         transitions = self.transitions
@@ -363,6 +424,15 @@ class AllocationTable:
             transitions.pop()
         else:
             transitions.append(Transition(allocation, ending))
+
+
+def durability_of(*allocations: Allocation) -> Durability:
+    """Returns `HOST` if any of the allocations is durable or has a name, and so must survive a power loss."""
+    return (
+        Durability.HOST
+        if any(allocation.durable or allocation.name for allocation in allocations)
+        else Durability.PROCESS
+    )
 
 
 def _history_identity(allocation: Allocation) -> object:

@@ -22,9 +22,8 @@ from weaveipam.core.protocol.keys import gateway_key
 from weaveipam.core.protocol.requests.allocation import Allocate, first_host_address
 from weaveipam.core.protocol.values import Allocation, Assigned, RingId
 from weaveipam.core.retry import Retry
-from weaveipam.core.state.allocation_manager import AllocationManager, Taken
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.pools import PoolSlice
+from weaveipam.core.state.pools import PoolSlice, Taken
 
 CLAIMS_MAX = 256
 """The most claims to track. The oldest claim is dropped first."""
@@ -53,14 +52,8 @@ class GatewayClaim:
 class GatewayReservations:
     """Reserves gateway addresses by allocating them to internal keys."""
 
-    def __init__(
-        self,
-        local: LocalState,
-        allocation_manager: AllocationManager,
-        assigned: Callable[[RingId, Range], Assigned],
-    ) -> None:
+    def __init__(self, local: LocalState, assigned: Callable[[RingId, Range], Assigned]) -> None:
         self._local = local
-        self._allocation_manager = allocation_manager
         self._assigned = assigned
         """Returns an address together with its prefix length and gateway."""
         self.claims: dict[tuple[RingId, int], GatewayClaim] = {}
@@ -124,7 +117,7 @@ class GatewayReservations:
     def reserve(self, network: str, pool_slice: PoolSlice, address: int) -> Persist | None:
         """Reserves a gateway, or returns None if the address is in use or this daemon does not own it."""
         addresses = Range(address, address + 1)
-        if self._allocation_manager.take(pool_slice, 1, (addresses,), cooling=True) is None:
+        if self._local.pools.take(pool_slice, 1, (addresses,), cooling=True) is None:
             return None
         return self._allocate(network, pool_slice.ring, self._assigned(pool_slice.ring, addresses))
 
@@ -155,7 +148,7 @@ class GatewayReservations:
         """Allocates a gateway to its internal key, and drops the claim for it."""
         self.claims.pop((ring, gateway.range.start), None)
         key = gateway_key(network, gateway.family, gateway.range.start)
-        return self._allocation_manager.add(Allocation(key, ring.network, (gateway,), durable=True))
+        return self._local.add_allocation(Allocation(key, ring.network, (gateway,), durable=True))
 
 
 def _gateway_of(assigned: Assigned) -> int | None:

@@ -44,9 +44,9 @@ from weaveipam.core.protocol.records import (
     RecordKey,
 )
 from weaveipam.core.protocol.requests.conflicts import ReportPodMismatches
-from weaveipam.core.protocol.requests.history import Ending
+from weaveipam.core.protocol.requests.history import Ending, labels_after_repeat
 from weaveipam.core.protocol.values import NAMES, Allocation, Assigned, ClusterGenesis, Pool, RingId, RingRuns
-from weaveipam.core.state.allocation_table import AllocationTable, ranges_in_ring
+from weaveipam.core.state.allocation_table import AllocationTable, durability_of, ranges_in_ring
 from weaveipam.core.state.changes import Changes
 from weaveipam.core.state.coalescer import RUNS_MAX, Coalescer
 from weaveipam.core.state.cooldown import CooldownRecords
@@ -57,9 +57,10 @@ from weaveipam.core.state.grants import Grants
 from weaveipam.core.state.inspections import Inspections
 from weaveipam.core.state.lost_names import LostNames
 from weaveipam.core.state.membership_view import Advise, no_advice
-from weaveipam.core.state.name_store import NameStore
+from weaveipam.core.state.name_store import NameStore, Place
 from weaveipam.core.state.pools import Pools, PoolSlice
 from weaveipam.core.state.readiness import Readiness
+from weaveipam.core.state.replicas import as_claimed, is_durable_record, record_place
 from weaveipam.core.state.reuse_order import ReuseOrder
 from weaveipam.core.state.rings import RingChange, Rings, combine
 from weaveipam.core.state.service_guard import ServiceGuard
@@ -242,6 +243,136 @@ class LocalState:
         """Returns how many addresses of a pool local clients use. Idle names and gateways do not count."""
         spaces = (self.pools.spaces[pool_slice] for pool_slice in self.pools.slices_of(pool))
         return sum(pool_space.used for pool_space in spaces) - self.allocations.without_client[pool]
+
+    # Allocations
+
+    def add_allocation(self, allocation: Allocation, boot: str = "") -> Persist:
+        """
+        Records an allocation of addresses that `Pools.take` returned.
+
+        `boot` is the host's boot ID if the request is for a pod. The returned write must be committed before
+        the client gets its response.
+        """
+        self.allocations.add(allocation, boot)
+        return Persist((Leased(allocation, boot),), (), durability_of(allocation))
+
+    def remove_name(self, old: Allocation) -> Persist:
+        """Removes the sticky name from an allocation, because another daemon now owns the name address."""
+        boot = self.allocations.boots.get((old.network, old.key), "")
+        allocation = old._replace(addresses=old.client_addresses, name="")
+        self.foreign.remove(old)
+        self.drop_allocation(old)
+        self.receive_allocation(allocation, boot)
+        return Persist((Leased(allocation, boot),), (), Durability.HOST)
+
+    def renew_allocation(
+        self,
+        old: Allocation,
+        now: float,
+        *,
+        durable: bool,
+        ttl_s: int | None,
+        boot: str = "",
+        labels: tuple[tuple[str, str], ...] = (),
+    ) -> tuple[Allocation, Persist | None]:
+        """
+        Renews an allocation whose key has repeated its request, and restarts its `ttl`.
+
+        Args:
+            old: The existing allocation.
+            now: Seconds on the monotonic clock.
+            durable: Whether to make the allocation durable. A durable allocation stays durable.
+            ttl_s: The new lifetime in seconds, or None to keep the current one.
+            boot: The host's boot ID if the request is for a pod, and otherwise empty.
+            labels: The labels of the repeated request.
+
+        Returns:
+            The renewed allocation, and the write to commit before responding, or None if nothing has changed.
+        """
+        allocations = self.allocations
+        ttl_s = old.ttl_s if ttl_s is None else ttl_s
+        renewed = as_claimed(old)._replace(durable=durable or old.durable, ttl_s=ttl_s)
+        renewed = renewed._replace(labels=labels_after_repeat(renewed, labels))
+        stored_boot = allocations.boots.get((old.network, old.key), "")
+        boot = boot or stored_boot
+        if renewed == old and boot == stored_boot:
+            allocations.expirations.renew(old, now)
+            return old, None
+        if old.durable and renewed != as_claimed(old):
+            unix_now = int(now + (self.clock_offset_s or 0))
+            renewed = renewed._replace(changed=max(old.changed + 1, unix_now))
+        return renewed, self.update_allocation(old, renewed, now, boot)
+
+    def update_allocation(self, old: Allocation, new: Allocation, now: float, boot: str = "") -> Persist:
+        """Replaces an allocation with a later state of the same key and addresses, and restarts its `ttl`."""
+        allocations = self.allocations
+        receipt = allocations.receipts.of(old)
+        allocations.remove(old)
+        allocations.add(new, boot)
+        allocations.receipts.set(new, receipt and receipt._replace(incarnation=self.me.incarnation))
+        allocations.expirations.begin(now)
+        if self.foreign.includes(old):
+            self.foreign.add(new)
+        return Persist((allocations.record_of(new),), (), durability_of(new))
+
+    def release_allocations(
+        self,
+        allocations: Iterable[Allocation],
+        now: float,
+        ending: Ending = Ending.RELEASED,
+        *,
+        keeps_names: bool = True,
+    ) -> list[Step]:
+        """
+        Releases allocations, and starts the cooldown of their addresses.
+
+        The addresses of a sticky name stay reserved for the name instead, unless `keeps_names` is false or
+        another daemon now owns some of them.
+        """
+        steps: list[Step] = []
+        released: list[Allocation] = []
+        for allocation in allocations:
+            self.changes.freed += allocation.ranges
+            is_sticky = allocation.name and not (allocation.is_idle or allocation.cluster_wide)
+            if is_sticky and keeps_names and not self.foreign.includes(allocation):
+                idle_allocation = self.with_timestamp(allocation.as_released(), now)
+                steps.append(self.allocations.move_to_key(allocation, idle_allocation, ending=ending))
+            else:
+                released.append(allocation)
+        ended: list[RecordKey] = []
+        for allocation in released:
+            # A replicated allocation whose addresses have another owner may date from before this daemon took
+            # a new identity. In that case the electors' record belongs to the earlier identity.
+            if self.foreign.includes(allocation) and self.allocations.receipts.is_confirmed(allocation):
+                steps += self._store_tombstone(allocation)
+            self.foreign.remove(allocation)
+            self.allocations.remove(allocation, ending)
+            ended.append(Leased(allocation).record_key)
+            for address in allocation.addresses:
+                self.release(RingId(allocation.network, address.family), address, now)
+            if is_durable_record(allocation) and self.has_received(*record_place(allocation)):
+                steps += self._end_record(record_place(allocation), now)
+        return [*steps, Persist((), tuple(ended), durability_of(*released))] if ended else steps
+
+    def _end_record(self, place: Place, now: float) -> list[Step]:
+        """Queues a record's tombstone, and raises the token, so that the next record supersedes both."""
+        run = self.rings[place[0]].at(place[1].start)
+        assert run is not None, "this daemon owns the address"
+        self.allocations.queue_for_replication(place, run.token)
+        return self.restate(*place, now)
+
+    def _store_tombstone(self, allocation: Allocation) -> list[Persist]:
+        """
+        Stores a tombstone for a record that an earlier identity of this daemon sent to the electors.
+
+        That identity no longer exists, so it cannot withdraw the record itself. This daemon sends the
+        tombstone to the electors, and also reports it when the members decide to remove the earlier identity.
+        """
+        ring, address = record_place(allocation)
+        run = self.rings[ring].at(address.start)
+        if run is None or not self.is_earlier(run.owner):
+            return []
+        return self.names.add_tombstones([NameRecord(ring, address, run.token)])
 
     # Cooldowns
 

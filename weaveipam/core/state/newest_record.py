@@ -18,7 +18,6 @@ from weaveipam.core.protocol.effects import Report, Step
 from weaveipam.core.protocol.name_pools import describe_address_ranges
 from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import Allocation
-from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.replicas import (
@@ -63,9 +62,7 @@ def apply_newest(
         if not is_durable_record(replica) or _state_order(replica) <= _state_order(stored):
             return Newest.BOTH, []
         later, origin = as_claimed(replica)._replace(key=stored.key), inherited_from(stored)
-        update = AllocationManager(local).update(
-            stored, as_inherited(later, origin) if origin else later, now
-        )
+        update = local.update_allocation(stored, as_inherited(later, origin) if origin else later, now)
         return Newest.BOTH, [update]
     conflicting = _conflicting(local, replica)
     kept = [each for each in conflicting if not (is_from_disk(each) and _precedes(local, each, replica))]
@@ -134,7 +131,7 @@ def drop_outdated(
         if record_place(allocation) == newer:
             local.allocations.receipts.forget(allocation)
     return [
-        *AllocationManager(local).release(allocations, now, Ending.RELEASED, keeps_names=False),
+        *local.release_allocations(allocations, now, Ending.RELEASED, keeps_names=False),
         *_report_outdated(allocations),
     ]
 

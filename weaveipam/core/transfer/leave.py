@@ -44,7 +44,6 @@ from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.requests.membership import LeaveProgress, PlannedTransfer
 from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.core.protocol.wording import listed
-from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, with_advice
 from weaveipam.core.transfer.donor import Donor
@@ -178,7 +177,7 @@ class Leaver:
             for allocation in self._local.allocations
             if is_node_key(allocation.key, self._local.me.name)
         ]
-        steps += AllocationManager(self._local).release(node_allocations, now)
+        steps += self._local.release_allocations(node_allocations, now)
         return [*steps, *self._continue_leave(now), Reply(request_id, self.progress())]
 
     def stay(self, request_id: int) -> list[Step]:

@@ -44,7 +44,6 @@ from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import NAMES, Allocation, CoolingRange, Loan, MemberState, RingId
 from weaveipam.core.protocol.wording import DUPLICATE_ADVICE
 from weaveipam.core.retry import Retry
-from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, as_identity
 from weaveipam.core.state.replicas import inherited_from, renamed_key
@@ -194,14 +193,14 @@ class Reclaimer:
         allocation = self._local.allocations.get(loan.ring.network, loan.key)
         is_name_address = allocation and allocation.name and allocation.name_place == (loan.ring, loan.range)
         if allocation and is_name_address and refusal.reason is RefusalReason.NONE_FREE:
-            return [AllocationManager(self._local).remove_name(allocation)]
+            return [self._local.remove_name(allocation)]
         is_copy = key in {loan.key, renamed_key(loan.key, self._local.me.name)} and not is_shared(
             key, loan.key
         )
         # If the owner has the same key, this daemon transferred the allocation earlier, and has it again only
         # because an old disk was restored. The local copy is obsolete.
         if allocation is not None and is_copy:
-            return AllocationManager(self._local).release([allocation], now, Ending.TRANSFERRED)
+            return self._local.release_allocations([allocation], now, Ending.TRANSFERRED)
         return self._record_response(foreign, key)
 
     def _record_response(self, foreign: _ForeignAddress, key: str) -> list[Step]:

@@ -9,7 +9,6 @@ from ring.ring import Peer
 from weaveipam.core.protocol.effects import Durability, Persist
 from weaveipam.core.protocol.records import Cooling, Leased
 from weaveipam.core.protocol.values import Allocation, ClusterGenesis, Pool, PoolRange, RingId
-from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice, PoolSpace
 from weaveipam.core.state.settings import AllocationSettings
@@ -34,11 +33,10 @@ def allocate(
     local: LocalState, key: str, size: int = 1, *, durable: bool = False
 ) -> tuple[Allocation, Persist]:
     """Allocate the next addresses to a key, cooling ones if no others are free."""
-    leasing = AllocationManager(local)
-    taken = leasing.take(BLUE, size, (), cooling=True)
+    taken = local.pools.take(BLUE, size, (), cooling=True)
     assert taken is not None
     allocation = Allocation(key, "default", (local.pools.assigned(V4, taken.range),), durable)
-    return allocation, leasing.add(allocation)
+    return allocation, local.add_allocation(allocation)
 
 
 def counts(pool_space: PoolSpace) -> tuple[int, int, int]:
@@ -51,7 +49,7 @@ def test_durable_allocations_survive_the_host(local: LocalState) -> None:
     found: list[Durability] = []
     for durable in (False, True):
         allocation, persist = allocate(local, "k", durable=durable)
-        *_, step = AllocationManager(local).release([allocation], 0.0)
+        *_, step = local.release_allocations([allocation], 0.0)
         assert isinstance(step, Persist)
         found += [persist.durability, step.durability]
 
@@ -62,7 +60,7 @@ def test_durable_allocations_survive_the_host(local: LocalState) -> None:
 def test_a_lease_becomes_durable(local: LocalState) -> None:
     """An allocation that becomes durable keeps its addresses."""
     pod, _ = allocate(local, "k")
-    durable, persist = AllocationManager(local).renew(pod, 0.0, durable=True, ttl_s=None)
+    durable, persist = local.renew_allocation(pod, 0.0, durable=True, ttl_s=None)
 
     assert durable.addresses == pod.addresses
     assert list(local.allocations) == [durable]
@@ -71,9 +69,9 @@ def test_a_lease_becomes_durable(local: LocalState) -> None:
 
 def test_what_was_taken_and_put_back_is_free(local: LocalState) -> None:
     """Addresses that were taken and put back are free, so a request that fails in part allocates nothing."""
-    taken = AllocationManager(local).take(BLUE, 4, (), cooling=True)
+    taken = local.pools.take(BLUE, 4, (), cooling=True)
     assert taken is not None
-    AllocationManager(local).put_back(taken)
+    local.pools.put_back(taken)
 
     assert counts(local.pools.spaces[BLUE]) == (8, 0, 0)
 
@@ -81,13 +79,13 @@ def test_what_was_taken_and_put_back_is_free(local: LocalState) -> None:
 def test_cooling_addresses_that_are_put_back_go_on_cooling(local: LocalState) -> None:
     """Cooling addresses that are put back keep their remaining cooldown, as one range."""
     block, _ = allocate(local, "block", 8)
-    AllocationManager(local).release([block], 1.0)
+    local.release_allocations([block], 1.0)
     local.record_cooldowns()
     for at in (4, 0, 2):
-        taken = AllocationManager(local).take(BLUE, 2, [Range(at, at + 2)], cooling=True)
+        taken = local.pools.take(BLUE, 2, [Range(at, at + 2)], cooling=True)
         assert taken is not None
         assert counts(local.pools.spaces[BLUE]) == (0, 6, 2)
-        AllocationManager(local).put_back(taken)
+        local.pools.put_back(taken)
 
     assert counts(local.pools.spaces[BLUE]) == (0, 8, 0)
     assert local.pools.spaces[BLUE].space.cooling_ranges() == (Range(0, 8),)
@@ -98,7 +96,7 @@ def test_cooling_addresses_that_are_put_back_go_on_cooling(local: LocalState) ->
 def test_the_rest_of_a_cooling_block_goes_on_cooling(local: LocalState) -> None:
     """Allocating cooling addresses updates the records of those around them."""
     block, _ = allocate(local, "block", 8)
-    given = AllocationManager(local).release([block], 1.0)
+    given = local.release_allocations([block], 1.0)
     assert given == [Persist((), (Leased(block).record_key,), Durability.PROCESS)]
     assert local.record_cooldowns() == Persist((Cooling(V4, Range(0, 8)),), (), Durability.PROCESS)
     allocate(local, "part", 4)
@@ -112,4 +110,4 @@ def test_the_rest_of_a_cooling_block_goes_on_cooling(local: LocalState) -> None:
 
 def test_releasing_nothing_writes_nothing(local: LocalState) -> None:
     """Releasing a key without an allocation writes nothing."""
-    assert AllocationManager(local).release([], 0.0) == []
+    assert local.release_allocations([], 0.0) == []

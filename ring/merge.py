@@ -73,12 +73,12 @@ def _wins(mine: Ring, theirs: Ring, conflicts: list[TokenConflict]) -> Iterator[
                 if start < old.start:
                     yield run.clipped(start, old.start)
                 start = old.stop
-                if old[2:] == run[2:]:
+                if old.statement == run.statement:
                     continue
                 new = run.clipped(old.start, old.stop)
                 if old.token == run.token and old.owner != run.owner:
                     conflicts.append(TokenConflict(old, new))
-                if new[2:] > old[2:]:
+                if new.statement > old.statement:
                     yield new
             if start < run.stop:
                 yield run.clipped(start, run.stop)

@@ -71,6 +71,11 @@ class Run(NamedTuple):
         """The number of its addresses."""
         return self.stop - self.start
 
+    @property
+    def statement(self) -> tuple[Token, Peer, Peer]:
+        """The token, the owner and the author. Of two statements about an address, the greater one wins."""
+        return self[2:]
+
     def clipped(self, start: int, stop: int) -> Run:
         """The part of this run in `[start, stop)`, which must not be empty."""
         if start <= self.start and self.stop <= stop:
@@ -79,7 +84,7 @@ class Run(NamedTuple):
 
     def continues(self, before: Run) -> bool:
         """Whether this run starts where `before` stops, with the same statement."""
-        return before.stop == self.start and before[2:] == self[2:]
+        return before.stop == self.start and before.statement == self.statement
 
     def is_consistent(self) -> bool:
         """Whether it is not empty."""
@@ -91,7 +96,7 @@ def joined(runs: Iterable[Run]) -> tuple[Run, ...]:
     result: list[Run] = []
     stop = -1
     for run in runs:
-        if run.start == stop and run[2:] == result[-1][2:]:
+        if run.start == stop and run.statement == result[-1].statement:
             result[-1] = result[-1]._replace(stop=run.stop)
         else:
             result.append(run)

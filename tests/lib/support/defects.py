@@ -454,14 +454,16 @@ DEFECTS = (
     defect(
         "merge-believes-owner-of-old",
         "A statement of the present owner counts whatever its token: an old packet takes a change back.",
-        Mutation(_wins, "new[2:] > old[2:]", "new[2:] > old[2:] or new.author == old.owner"),
+        Mutation(
+            _wins, "new.statement > old.statement", "new.statement > old.statement or new.author == old.owner"
+        ),
         caught_by="ownership convergence uniqueness",
         seed=17,
     ),
     defect(
         "merge-prefers-older",
         "Of two statements on an address the one with the lower token wins.",
-        Mutation(_wins, "new[2:] > old[2:]", "new[2:] < old[2:]"),
+        Mutation(_wins, "new.statement > old.statement", "new.statement < old.statement"),
         caught_by="ownership coverage convergence node",
         seed=1,
     ),

@@ -575,6 +575,11 @@ class Allocation(NamedTuple):
         return self.addresses[:-1] if self.name else self.addresses
 
     @property
+    def name_address(self) -> Assigned:
+        """The hidden address that stands for the allocation's name. The allocation must have a name."""
+        return self.addresses[-1]
+
+    @property
     def name_place(self) -> tuple[RingId, Range]:
         """The ring and range of the last address, which is the name address if the allocation has a name."""
         address = self.addresses[-1]

@@ -16,7 +16,6 @@ from collections.abc import Sequence
 
 from weaveipam.core.protocol.effects import Step
 from weaveipam.core.protocol.requests import Refusal
-from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.replication.name_claims import NameClaims
 from weaveipam.core.requests.replies import Attempt, Replies
@@ -49,67 +48,71 @@ class NewNames:
         self._names = names
         self._attempt = attempt
 
-    def allocate(
-        self,
-        waiting: WaitingClient,
-        queries: tuple[AddressQuery, ...],
-        now: float,
-        kept: Allocation | None = None,
-    ) -> list[Step]:
-        """
-        Responds to a request with new addresses, rejects it, or leaves it waiting.
-
-        Args:
-            waiting: The request.
-            queries: One query for each requested address.
-            now: The current time, in seconds on the monotonic clock.
-            kept: The allocation that is kept for the request's name, if any. Its addresses are reused where
-                they match a query.
-        """
-        request, name = waiting.request, sticky_name_of(waiting.request)
+    def allocate(self, waiting: WaitingClient, queries: Sequence[AddressQuery], now: float) -> list[Step]:
+        """Serves a request for a name without a local allocation, rejects it, or leaves it waiting."""
+        request = waiting.request
         if lacks_name_pool(request, self._local.pools):
             return self._replies.wait_for_name_pool(waiting)
-        reused = (None,) * len(queries) if kept is None else reusable_addresses(kept, queries)
-        missing = [query for query, address in zip(queries, reused, strict=True) if address is None]
-        name_address_query = name_query(name, request.network, self._local.pools) if kept is None else None
-        allowed = self._restrict_queries(request, missing, name_address_query)
-        if not isinstance(allowed, tuple):
-            return self._replies.wait(waiting) if allowed is None else self._replies.refuse(waiting, allowed)
-        place = None if name_address_query is None else name_place(request)
-        if place is not None and (refusal := self._names.refusal(place, name)):
+        name_address_query = name_query(sticky_name_of(request), request.network, self._local.pools)
+        if isinstance(name_address_query, Refusal):
+            return self._replies.refuse(waiting, name_address_query)
+        if self._shortage.is_for_other_node(name_address_query):
+            # Request only the name address. Its grant brings all addresses of the name, even those from pools
+            # that do not serve this node.
+            return self._claim_name(waiting, name_address_query, (), now)
+        allowed = self._supply.allowed(queries, request, sticky=True)
+        if allowed is None:
+            return self._replies.wait(waiting)  # for this node's block in a pool with `per_node`
+        if isinstance(allowed, Refusal):
+            return self._replies.refuse(waiting, allowed)
+        return self._claim_name(waiting, name_address_query, allowed, now)
+
+    def _claim_name(
+        self,
+        waiting: WaitingClient,
+        name_address_query: AddressQuery,
+        queries: Sequence[AddressQuery],
+        now: float,
+    ) -> list[Step]:
+        """Takes a name address and then the addresses for the client, once the electors allow the name."""
+        name, place = sticky_name_of(waiting.request), name_place(waiting.request)
+        assert place is not None, "the request has a name"
+        if refusal := self._names.refusal(place, name):
             return self._replies.refuse(waiting, refusal)
-        if place is not None and self._local.has_received(*place) and not self._names.may_use(place, now):
+        if self._local.has_received(*place) and not self._names.may_use(place, now):
             return self._replies.wait_for_electors(waiting)
+        taken, steps = self._supply.take_all((name_address_query, *queries), waiting, now)
+        if taken is None:
+            return steps
+        name_address, *addresses = self._supply.assigned(taken)
+        allocation = allocation_for(waiting.request, (*addresses, name_address), name)
+        return [*steps, *self._store(waiting, taken, allocation, now, replaced=None)]
+
+    def reallocate(
+        self, waiting: WaitingClient, queries: Sequence[AddressQuery], kept: Allocation, now: float
+    ) -> list[Step]:
+        """
+        Serves a request for an idle name whose addresses no longer match, rejects it, or leaves it waiting.
+
+        `kept` is the name's allocation. Its addresses are reused where they match a query.
+        """
+        request = waiting.request
+        if lacks_name_pool(request, self._local.pools):
+            return self._replies.wait_for_name_pool(waiting)
+        reused = reusable_addresses(kept, queries)
+        missing = [query for query, address in zip(queries, reused, strict=True) if address is None]
+        allowed = self._supply.allowed(missing, request, sticky=True)
+        if allowed is None:
+            return self._replies.wait(waiting)  # for this node's block in a pool with `per_node`
+        if isinstance(allowed, Refusal):
+            return self._replies.refuse(waiting, allowed)
         taken, steps = self._supply.take_all(allowed, waiting, now)
         if taken is None:
             return steps
-        # For a new name, the first address taken is its name address. An allocation lists that address last.
         new_addresses = iter(self._supply.assigned(taken))
-        name_assignment = next(new_addresses) if kept is None else kept.addresses[-1]
-        allocation = allocation_for(
-            request, (*(address or next(new_addresses) for address in reused), name_assignment), name
-        )
-        return [*steps, *self._store(waiting, taken, allocation, now, kept)]
-
-    def _restrict_queries(
-        self,
-        request: Allocate,
-        queries: Sequence[AddressQuery],
-        name_address_query: AddressQuery | Refusal | None,
-    ) -> tuple[AddressQuery, ...] | Refusal | None:
-        """Restricts the queries like `Supply.allowed`, and prepends the query for the name address."""
-        if isinstance(name_address_query, Refusal):
-            return name_address_query
-        if name_address_query is not None and self._shortage.is_for_other_node(name_address_query):
-            # Request only the name address. Its grant brings all addresses of the name, even those from pools
-            # that do not serve this node.
-            return (name_address_query,)
-        restricted = self._supply.allowed(queries, request, sticky=True)
-        return (
-            (name_address_query, *restricted)
-            if name_address_query is not None and isinstance(restricted, tuple)
-            else restricted
-        )
+        addresses = [address or next(new_addresses) for address in reused]
+        allocation = allocation_for(request, (*addresses, kept.name_address), sticky_name_of(request))
+        return [*steps, *self._store(waiting, taken, allocation, now, replaced=kept)]
 
     def _store(
         self,
@@ -130,11 +133,10 @@ class NewNames:
             if self._local.has_received(*allocation.name_place):
                 # Raise the token, so that the name's new record supersedes earlier ones.
                 steps += self._local.restate(*allocation.name_place, now)
-        steps.append(
-            self._local.add_allocation(allocation, boot)
-            if replaced is None
-            else exchange(self._local, replaced, allocation, now)
-        )
+        if replaced is None:
+            steps.append(self._local.add_allocation(allocation, boot))
+        else:
+            steps.append(exchange(self._local, replaced, allocation, now))
         steps += self._supply.use(taken, waiting.request, allocation, now)
         if must_replicate:
             # Process the request again. It now finds its allocation, and waits for the electors to store it.

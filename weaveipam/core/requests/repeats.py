@@ -118,7 +118,7 @@ class Repeats:
             and not users
             and not (fits and _has_families(existing, queries))
         ):
-            return self._new_names.allocate(waiting, queries, now, existing)
+            return self._new_names.reallocate(waiting, queries, existing, now)
         if not fits or sticky_name_of(request) not in {"", existing.name}:
             addresses = format_allocation(existing)
             detail = f"key {existing.key} already has {addresses}. {OTHER_KEY_ADVICE}."

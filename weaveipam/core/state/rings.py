@@ -156,9 +156,8 @@ class Rings:
             local_run = local_ring.at(run.start)
             if local_run is None or local_run.stop < run.stop:
                 return False
-            # `[2:]` is the statement: token, owner and author. A different one may be new, unless its token
-            # is older.
-            if local_run[2:] != run[2:] and local_run.token <= run.token:
+            # A different statement may be new, unless its token is older.
+            if local_run.statement != run.statement and local_run.token <= run.token:
                 return False
         return True
 

@@ -111,12 +111,14 @@ class Donor:
             for change in contents.changes
             for addresses in union(run.range for run in change.won)
         )
-        fields = (("peer", str(receiver)), ("range", ranges), ("leases", len(contents.allocations)))
+        fields: list[tuple[str, str | int]] = [("peer", str(receiver)), ("range", ranges)]
+        if contents.allocations:
+            fields.append(("leases", len(contents.allocations)))
         return [
             combine(contents.persist, Persist((record,), (), Durability.HOST)),
             SendMessage(member.endpoint, grant_message(record, request)),
             *(Publish(Ownership(change.ring, change.won)) for change in contents.changes),
-            Report(Level.INFO, event, fields if contents.allocations else fields[:2]),
+            Report(Level.INFO, event, tuple(fields)),
         ]
 
     def handle_request(self, header: Header, request: SpaceRequest, now: float) -> list[Step]:

@@ -269,8 +269,13 @@ def _reassign(
 
 def _awaited_ranges(local: LocalState, ring: RingId, runs: Iterable[Run]) -> list[Range]:
     """Returns the ranges of a grant that are still awaited, according to the current entries of the ring."""
-    # `[2:]` compares the version, owner and author, so it skips entries that have been rewritten since.
-    pieces = [piece for run in runs for piece in local.rings[ring].within(run.range) if piece[2:] == run[2:]]
+    # Skip the entries that have been rewritten since.
+    pieces = [
+        piece
+        for run in runs
+        for piece in local.rings[ring].within(run.range)
+        if piece.statement == run.statement
+    ]
     return local.awaited(pieces)
 
 

@@ -1,4 +1,24 @@
-"""The ring: for each address the statement with the highest token, which names its owner."""
+"""
+The ring, a state-based CRDT that maps each address to its owner.
+
+For each address, the ring stores one *statement*: the owner, the author of the statement, and a version
+called a *token*. A *run* is a range of addresses with the same statement. Adjacent runs with equal statements
+are always joined, so the size of a ring depends on how fragmented ownership is, and not on its history.
+
+Merging two rings (`merge.py`) keeps the greater statement for each address. Updates can therefore be lost,
+duplicated, delayed or reordered: two daemons that have received the same updates have the same ring.
+
+Design decisions:
+
+- **A merge never fails.** The protocol never produces two statements with the same token and different
+  owners, but a disk rollback can. Rejecting such an update, as Weave Net does, would leave the rings
+  different. Instead, the greater `(token, owner, author)` wins everywhere, and the conflict is reported.
+- **A change is a small ring (a delta).** `grant`, `coalesce` and `take_over` in `changes.py` do not edit a
+  ring. Their result is merged like an update from a peer, so the properties of `merge` hold for every change.
+- **Rings are immutable, and share their unchanged chunks.** In-place updates would be slightly faster. But
+  with sharing, the old ring stays available at a cost proportional to the change, and a comparison skips the
+  chunks that two rings share.
+"""
 
 from __future__ import annotations
 

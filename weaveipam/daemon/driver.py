@@ -10,6 +10,10 @@ three steps:
 
 Because step 3 follows the commit, no peer or client ever sees state that a crash could undo. One task runs
 all three steps and nothing else touches the node, so the core needs no locks.
+
+While the disk is full, the driver retries the commit and rejects all requests. It cannot skip the commit,
+because the node has already applied the changes. Exiting would not help either, because the next start would
+need space too. In the meantime the daemon does not respond to other members, so they declare it dead.
 """
 
 from __future__ import annotations

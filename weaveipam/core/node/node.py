@@ -6,6 +6,16 @@ and the expiry of a timer. The node dispatches each input to the component that 
 return *steps*, which `_finish` turns into the *effects* that the daemon performs in order: persist records,
 send packets, respond to clients, and log events.
 
+Two rules hold for every component:
+
+1. **It performs no I/O, and reads no clock.** The time is an argument, and random numbers come from the
+   generator that the node was given. So the simulator runs the same code as the daemon, and a seed reproduces
+   a run exactly.
+2. **It does not order its own writes.** A change must be persisted before anyone hears of it. If each
+   component had to ensure that, one mistake could give an address two owners after a crash. Instead, every
+   input ends in `_finish`, which lets waiting requests and refills react to the change, merges all writes
+   into one, and puts that write first. A crash therefore keeps all changes of an input, or none.
+
 | Component | Responsibility |
 | --- | --- |
 | `Formation`, `Joiner` | find or form a cluster |

@@ -1,10 +1,21 @@
 """
 Handles allocation requests. `Allocator._attempt` contains the whole path of an ordinary allocation.
 
-A request is atomic: it gets all of its addresses, or none. If this node has no matching address, the request
-waits while `Shortage` searches for a donor among the other members. The request is retried after every change
-that may help. It is rejected at its deadline, or as soon as it is clear that no member has a matching
-address.
+A node allocates only addresses that it owns. Asking a leader or a database would be simpler, but then no pod
+could start during a network partition. An attempt has one of three results:
+
+- **A response**, if the node has free addresses. The allocation is persisted first. A repeated request with
+  the same key gets the same response, so a container runtime can retry after any error.
+- **A wait**, for example while `Shortage` searches for a donor among the other members.
+- **A rejection**, at the request's deadline, or as soon as it is clear that no member has a matching address.
+
+A request is atomic: it gets all of its addresses, or none. A waiting request holds no addresses, and each
+retry starts from the beginning, because the pools and the ring may have changed in the meantime.
+
+Waiting requests are retried in one place, instead of by each component that might have helped them. Code that
+changes the state only records the change in `LocalState.changes`. `AddressManager.settle` then selects the
+requests that new addresses might satisfy, and those whose search for a donor has ended. A grant therefore
+leads to a response within the same input.
 """
 
 from __future__ import annotations

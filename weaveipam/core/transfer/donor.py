@@ -12,8 +12,22 @@ A *donor* transfers addresses to another daemon by sending it a *grant*. It does
 - The donor is leaving the cluster (`leave`), or its host is cordoned (`cordon`).
 - The donor has *islands*: small free ranges between the ranges of other owners (`defragment`).
 
-Every transfer goes through `Donor._send`, which persists the new owner before it sends the grant. So a crash
-can delay a transfer, but cannot leave an address with two owners.
+Every transfer goes through `Donor._send`, and has three steps:
+
+1. The donor persists the new owner together with the grant, and stops using the addresses.
+2. The donor sends the grant, and retransmits it until the receiver acknowledges it, even after a restart.
+3. The receiver persists the grant, and starts using the addresses.
+
+Between the first and the last step, nobody can allocate the addresses. So a crash can delay a transfer, but
+cannot leave an address with two owners. The donor does not take the addresses back after a timeout, because
+it cannot tell a lost grant from a lost acknowledgement. If the receiver is gone, the decision that removes it
+reclaims them. `docs/design/safety.md` has the whole argument.
+
+Allocations move inside the grant, and not in messages of their own. The commit that persists a grant also
+deletes its durable allocations from the donor's disk, so an allocation is never separated from its address.
+The receiver may learn from gossip that it is the new owner before the grant arrives. It therefore allocates
+nothing that came from a leaving daemon until it has the grant. If a key has several addresses, they all move
+to one member in one grant, at the cost of a less even distribution.
 """
 
 from __future__ import annotations

@@ -4,6 +4,8 @@ Assembles a daemon from its components, and runs it until it receives a stop sig
 Startup locks the data directory, opens the store, restores the node (the I/O-free state machine in
 `weaveipam.core`) from it, and opens the sockets. It then runs the driver and the background tasks. Shutdown
 closes the components in reverse order.
+
+`_run` lists these steps. To extend the daemon, add a row to `_finding_sources` or `_background_tasks`.
 """
 
 from __future__ import annotations
@@ -17,17 +19,18 @@ import signal
 import sys
 import time
 import traceback
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from random import Random
-from typing import Any, Literal, Protocol
+from typing import Any, Literal, NamedTuple, Protocol
 
 from ring.ring import Peer
 from weaveipam.config.config import Config
 from weaveipam.core.gossip.seal import SESSION_BYTES
 from weaveipam.core.node.former_member import StateMachine, restore
 from weaveipam.core.protocol.effects import Level, Report, Restart
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.keyring import PLAIN, UNSEALED, KeyRing
 from weaveipam.core.protocol.notifications import (
     DecisionsApplied,
@@ -38,7 +41,7 @@ from weaveipam.core.protocol.notifications import (
     Ready,
 )
 from weaveipam.core.protocol.records import Born, Left, Record
-from weaveipam.core.protocol.requests import Refusal
+from weaveipam.core.protocol.requests import Ask, Refusal
 from weaveipam.core.protocol.requests.remote import ClaimsRequested
 from weaveipam.core.settings import NodeSettings
 from weaveipam.daemon.check.findings import Findings
@@ -51,7 +54,7 @@ from weaveipam.daemon.kubernetes import set_aside
 from weaveipam.daemon.kubernetes.leftover import LeftoverCheck
 from weaveipam.daemon.kubernetes.node_watch import with_stored_node
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
-from weaveipam.daemon.kubernetes.startup import start_kubernetes
+from weaveipam.daemon.kubernetes.startup import KubernetesParts, start_kubernetes
 from weaveipam.daemon.lazy_imports import long_lived_objects
 from weaveipam.daemon.listeners import Backend, open_listeners
 from weaveipam.daemon.liveness import SocketWatch, feed_watchdog
@@ -126,73 +129,173 @@ def run(config: Config, read: ReadConfig) -> None:
         runner.run(_run(config, read, lock, reporter))
 
 
+class _Process(NamedTuple):
+    """The parts of a daemon that exist before its store is open."""
+
+    reporter: Reporter
+    stop_signal: asyncio.Event
+    reload_signal: asyncio.Event
+    notifier: Notifier
+    losses: LossLog
+    key_file: KeyringFile | None
+    keyring: KeyRing
+    """The content of `key_file` at startup."""
+
+
+class _Stored(NamedTuple):
+    """The open store, and the identity and configuration that result from it."""
+
+    opened: Opened
+    me: Peer
+    config: Config
+    read: ReadConfig
+
+
+class _Components(NamedTuple):
+    """The driver, which runs the node, and the components that work with it."""
+
+    driver: Driver
+    ask: Ask
+    transport: Transport
+    advertised: AdvertisedEndpoint
+    reloader: Reloader
+    editor: KeyringEditor
+    keys: SharedKeys | None
+    inspector: Inspector
+    claims: ClaimWorker
+    guard: Guard
+    sockets: SocketWatch
+
+
 async def _run(config: Config, read: ReadConfig, lock: DaemonLock, reporter: Reporter) -> None:
     """Starts the daemon's components, runs them until shutdown, and closes them in reverse order."""
-    loop = asyncio.get_running_loop()
-    stop_signal, reload_signal = _signal_event(signal.SIGTERM, signal.SIGINT), _signal_event(signal.SIGHUP)
-    notifier = Notifier(os.environ)
-    losses = LossLog(config.data_dir / STORE_NAME)
-    key_file = None if config.keyring is None else KeyringFile(config.keyring)
-    keyring = UNSEALED if key_file is None else key_file.read()
+    process = _prepare_process(config, reporter)
     async with contextlib.AsyncExitStack() as stack:
-        if (opened := await _open_store(stack, config, losses, reporter, stop_signal)) is None:
+        opened = await _open_store(stack, config, process.losses, reporter, process.stop_signal)
+        if opened is None:
             return
-        config, read, opened, me = _resolve_identity(opened, config, read, lock, reporter)
-        keys = SharedKeys(config, opened.records, reporter) if config.kubernetes and not key_file else None
-        inspector = Inspector(config.socket, on_kubernetes=bool(config.kubernetes))
-        claims, guard, sockets = ClaimWorker(), Guard(config.data_dir), SocketWatch(config)
-        inbox = Inbox()
-        transport, advertised = await _open_transport(stack, config, inbox, reporter)
-
-        def rebuild(restart: Restart) -> StateMachine:
-            records = opened.store.read()
-            identity = identity_record(records)
-            assert identity is not None, "a node that restarts has stored its next identity"
-            settings = with_stored_node(reloader.running.settings(advertised.endpoint), config.data_dir)
-            return _restore_node(identity.peer, settings, restart.keyring, records, loop.time())
-
-        settings = guard.with_holds(with_stored_node(config.settings(advertised.endpoint), config.data_dir))
-        keyring = keyring if keys is None else keys.initial_keyring()
-        node = _restore_node(me, settings, keyring, opened.records, loop.time())
-        history = stack.enter_context(contextlib.closing(Historian(config, reporter)))
-        driver = Driver(node, opened.store, transport, reporter, inbox, rebuild, history)
-        driver.on_notification = partial(_dispatch, notifier, reporter, inspector, keys, claims, guard)
-        _log_start(me, advertised, keyring, reporter)
-        ask = partial(ask_in_pages, driver.ask)
-        editor = KeyringEditor(key_file, driver.ask)
-        reloader = Reloader(config, read, ask, editor, reporter)
-        reloader.on_change = partial(_apply_reloaded_options, reporter, advertised)
-        kubernetes = await start_kubernetes(stack, reloader, ask, reporter, advertised, keys)
-        driver.on_revision, driver.on_losses = kubernetes.note_revision, losses.add
-        sources = (kubernetes.findings, losses.problems, guard.problems)
-        findings = Findings(sources, kubernetes.checks, reloader.acknowledged)
-        counters = partial(collect_counters, driver, transport, reporter)
-        metrics = Metrics(ask, counters, findings, kubernetes.count_unannounced)
-        backend = Backend(ask, driver, kubernetes, findings, metrics)
-        cni = await open_listeners(stack, reloader, backend, editor, reporter)
-        _announce_start(notifier)
-        # Start the driver only after the sockets are open, because a daemon that cannot serve clients must
-        # not join a cluster or become ready.
-        driver_task = loop.create_task(driver.run(), name="driver")
-        stack.push_async_callback(_stop_driver, driver, driver_task)
-        background = {
-            "sockets": sockets.run(stop_signal.set),
-            "reload": _reload_on_signal(reloader, reload_signal),
-            "claims": claims.run(backend.ask),
-            "previous cluster": guard.run(ask),
-            "watchdog": feed_watchdog(notifier),
-            **kubernetes.tasks(),
-            "addresses": keep_endpoint_current(advertised, transport, driver.ask, reporter),
-            "inspector": inspector.run(ask, findings.complete),
-        }
-        await _run_until_stopped(driver_task, stop_signal, background, kubernetes.hand_over)
-        _announce_stop(notifier, reporter)
-        cni.stop_accepting()
-        # Stop the driver before the sockets close, so that waiting clients get a response.
-        await _stop_driver(driver, driver_task)
+        stored = _resolve_identity(opened, config, read, lock, reporter)
+        components = await _create_components(stack, process, stored)
+        backend = await _start_backend(stack, process, components)
+        driver_task = await _serve(stack, process, components, backend)
     reporter.flush()
     _raise_driver_error(driver_task.exception(), reporter)
-    sockets.raise_if_deleted()
+    components.sockets.raise_if_deleted()
+
+
+def _prepare_process(config: Config, reporter: Reporter) -> _Process:
+    """Installs the signal handlers, and reads the key ring."""
+    key_file = None if config.keyring is None else KeyringFile(config.keyring)
+    return _Process(
+        reporter=reporter,
+        stop_signal=_signal_event(signal.SIGTERM, signal.SIGINT),
+        reload_signal=_signal_event(signal.SIGHUP),
+        notifier=Notifier(os.environ),
+        losses=LossLog(config.data_dir / STORE_NAME),
+        key_file=key_file,
+        keyring=UNSEALED if key_file is None else key_file.read(),
+    )
+
+
+async def _create_components(
+    stack: contextlib.AsyncExitStack, process: _Process, stored: _Stored
+) -> _Components:
+    """Opens the gossip sockets, restores the node, and connects it to a driver that does not run yet."""
+    loop = asyncio.get_running_loop()
+    config, opened, reporter = stored.config, stored.opened, process.reporter
+    keys = None
+    if config.kubernetes and process.key_file is None:
+        keys = SharedKeys(config, opened.records, reporter)
+    inspector = Inspector(config.socket, on_kubernetes=bool(config.kubernetes))
+    claims, guard, sockets = ClaimWorker(), Guard(config.data_dir), SocketWatch(config)
+    inbox = Inbox()
+    transport, advertised = await _open_transport(stack, config, inbox, reporter)
+
+    def rebuild(restart: Restart) -> StateMachine:
+        records = opened.store.read()
+        identity = identity_record(records)
+        assert identity is not None, "a node that restarts has stored its next identity"
+        settings = with_stored_node(reloader.running.settings(advertised.endpoint), config.data_dir)
+        return _restore_node(identity.peer, settings, restart.keyring, records, loop.time())
+
+    settings = guard.with_holds(with_stored_node(config.settings(advertised.endpoint), config.data_dir))
+    keyring = process.keyring if keys is None else keys.initial_keyring()
+    node = _restore_node(stored.me, settings, keyring, opened.records, loop.time())
+    history = stack.enter_context(contextlib.closing(Historian(config, reporter)))
+    driver = Driver(node, opened.store, transport, reporter, inbox, rebuild, history)
+    driver.on_notification = partial(_dispatch, process.notifier, reporter, inspector, keys, claims, guard)
+    _log_start(stored.me, advertised, keyring, reporter)
+    ask = partial(ask_in_pages, driver.ask)
+    editor = KeyringEditor(process.key_file, driver.ask)
+    reloader = Reloader(config, stored.read, ask, editor, reporter)
+    reloader.on_change = partial(_apply_reloaded_options, reporter, advertised)
+    return _Components(
+        driver, ask, transport, advertised, reloader, editor, keys, inspector, claims, guard, sockets
+    )
+
+
+async def _start_backend(
+    stack: contextlib.AsyncExitStack, process: _Process, components: _Components
+) -> Backend:
+    """Starts the Kubernetes components, and returns everything that the listeners need to serve clients."""
+    driver, ask, reloader = components.driver, components.ask, components.reloader
+    kubernetes = await start_kubernetes(
+        stack, reloader, ask, process.reporter, components.advertised, components.keys
+    )
+    driver.on_revision = kubernetes.note_revision
+    driver.on_losses = process.losses.add
+    sources = _finding_sources(process, components, kubernetes)
+    findings = Findings(sources, kubernetes.checks, reloader.acknowledged)
+    counters = partial(collect_counters, driver, components.transport, process.reporter)
+    metrics = Metrics(ask, counters, findings, kubernetes.count_unannounced)
+    return Backend(ask, driver, kubernetes, findings, metrics)
+
+
+def _finding_sources(
+    process: _Process, components: _Components, kubernetes: KubernetesParts
+) -> list[Callable[[], Iterable[Problem]]]:
+    """Lists the functions that return this daemon's current findings. They run in the event loop."""
+    return [
+        kubernetes.findings,
+        process.losses.problems,
+        components.guard.problems,
+    ]
+
+
+def _background_tasks(process: _Process, components: _Components, backend: Backend) -> dict[str, Work]:
+    """Lists the tasks that run for as long as the driver does, by name."""
+    return {
+        "sockets": components.sockets.run(process.stop_signal.set),
+        "reload": _reload_on_signal(components.reloader, process.reload_signal),
+        "claims": components.claims.run(backend.ask),
+        "previous cluster": components.guard.run(components.ask),
+        "watchdog": feed_watchdog(process.notifier),
+        **backend.kubernetes.tasks(),
+        "addresses": keep_endpoint_current(
+            components.advertised, components.transport, components.driver.ask, process.reporter
+        ),
+        "inspector": components.inspector.run(components.ask, backend.findings.complete),
+    }
+
+
+async def _serve(
+    stack: contextlib.AsyncExitStack, process: _Process, components: _Components, backend: Backend
+) -> asyncio.Task[None]:
+    """Serves clients and peers until the daemon stops. Returns the driver's task, which has ended."""
+    driver = components.driver
+    cni = await open_listeners(stack, components.reloader, backend, components.editor, process.reporter)
+    _announce_start(process.notifier)
+    # Start the driver only after the sockets are open, because a daemon that cannot serve clients must
+    # not join a cluster or become ready.
+    driver_task = asyncio.get_running_loop().create_task(driver.run(), name="driver")
+    stack.push_async_callback(_stop_driver, driver, driver_task)
+    background = _background_tasks(process, components, backend)
+    await _run_until_stopped(driver_task, process.stop_signal, background, backend.kubernetes.hand_over)
+    _announce_stop(process.notifier, process.reporter)
+    cni.stop_accepting()
+    # Stop the driver before the sockets close, so that waiting clients get a response.
+    await _stop_driver(driver, driver_task)
+    return driver_task
 
 
 def _log_start(me: Peer, advertised: AdvertisedEndpoint, keyring: KeyRing, reporter: Reporter) -> None:
@@ -263,12 +366,11 @@ def _set_state_aside(config: Config, reason: str, reporter: Reporter) -> None:
 
 def _resolve_identity(
     opened: Opened, config: Config, read: ReadConfig, lock: DaemonLock, reporter: Reporter
-) -> tuple[Config, ReadConfig, Opened, Peer]:
+) -> _Stored:
     """
     Determines the daemon's name and identity from the store, and locks the name.
 
-    Labels and seeds depend on the name, so the configuration is reread if the host has been renamed. Returns
-    the updated configuration, its reader and the store, followed by the identity.
+    Labels and seeds depend on the name, so the configuration is reread if the host has been renamed.
     """
     machine = machine_hash()
     name = effective_name(config, opened.records, machine)
@@ -280,7 +382,7 @@ def _resolve_identity(
     _check_pools(config, opened.records, reporter)
     lock.hold_name(name)
     opened = repair_idle_dates(renew_if_restored(config, opened, reporter))
-    return config, read, opened, ensure_identity(config, opened, machine, reporter)
+    return _Stored(opened, ensure_identity(config, opened, machine, reporter), config, read)
 
 
 def _check_pools(config: Config, records: Sequence[Record], reporter: Reporter) -> None:

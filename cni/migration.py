@@ -19,7 +19,8 @@ from pathlib import Path
 
 from cni.conflists import Plugin
 from cni.install import CONFLIST, FIRST_CONFLIST, config_files, install_conflist, installed_example
-from weaveipam.core.protocol.reports import Report
+from weaveipam.core.protocol.findings import Problem
+from weaveipam.core.protocol.reports import Level, LoggedProblem, Report
 from weaveipam.errors import ConfigError
 from weaveipam.kube.migration import LABEL, is_switched
 from weaveipam.system import files
@@ -74,14 +75,14 @@ class NetworkSwitch:
                     self._switch(self._mtu)
             except OSError as error:
                 why = f"cannot apply the label {LABEL}: {error.filename}: {error.strerror}"
-                self._log.update("migration", Report.error("cni-not-installed", why=why))
+                self._log.update("migration", LoggedProblem("cni-not-installed", why, level=Level.ERROR))
             except ConfigError as error:
                 why = f"this node stays on the old pod network, because {error}"
-                self._log.update("migration", Report.error("cni-not-installed", why=why))
+                self._log.update("migration", LoggedProblem("cni-not-installed", why, level=Level.ERROR))
             else:
                 self._log.update("migration", None)
 
-    def findings(self) -> list[Report]:
+    def findings(self) -> list[Problem]:
         """Returns a finding if the old network's conflist is missing, which suggests a wrong directory."""
         try:
             names = {path.name for path in config_files(self._conf_dir)}
@@ -97,7 +98,7 @@ class NetworkSwitch:
             "/var/lib/rancher/k3s/data/cni. If the old network is already removed, set "
             "podNetwork.migration=false"
         )
-        return [Report.warning("old-network-not-found", why=why)]
+        return [Problem("old-network-not-found", why)]
 
     def _poll(self) -> None:
         while True:

@@ -92,7 +92,7 @@ def test_a_directory_without_the_old_network_is_reported(host: Host, label: str 
     host.label(label)
     assert [] == host.switch.findings()
     (host.conf_dir / OLD).unlink()
-    assert ["old-network-not-found"] == [report.event for report in host.switch.findings()]
+    assert ["old-network-not-found"] == [report.kind for report in host.switch.findings()]
 
 
 def test_an_edited_conflist_keeps_its_content(host: Host) -> None:

@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from importlib import import_module
 from pathlib import Path
-from pkgutil import iter_modules
 
 import pytest
 
 from tools.findings_reference import MARKER, PAGE, reference, regenerate
 from weaveipam.core.protocol.finding_kinds import KINDS
-from weaveipam.daemon.kubernetes import check
-from weaveipam.routing.check.findings import HARMLESS
 
-SOURCES = PAGE.parents[2] / "weaveipam"
-CHECKS = [import_module(it.name) for it in iter_modules(check.__path__, f"{check.__name__}.")]
+ROOT = PAGE.parents[2]
+CREATION = re.compile(r'Problem\(\s*("[a-z-]+"|[A-Z_]+(?=,))')
 
 
 def test_the_page_is_current() -> None:
@@ -23,22 +21,27 @@ def test_the_page_is_current() -> None:
     assert regenerate(PAGE, MARKER, reference(), check=True) is None
 
 
+def kinds_in(file: Path) -> Iterator[str]:
+    """The kinds that a file passes to `Problem` or a subclass, as literals or as constants."""
+    for argument in CREATION.findall(file.read_text()):
+        if argument.startswith('"'):
+            yield argument.strip('"')
+        else:
+            module = import_module(".".join(file.relative_to(ROOT).with_suffix("").parts))
+            yield getattr(module, argument)
+
+
 @pytest.mark.sources
 def test_every_reported_kind_is_listed() -> None:
     """A kind that is missing would have the wrong area and severity, and no description."""
+    kinds: set[str] = set()
+    for file in (*(ROOT / "weaveipam").rglob("*.py"), *(ROOT / "cni").rglob("*.py")):
+        # The daemon adds this prefix to the kinds that `weaveipam netbox sync` sends.
+        prefix = "netbox-" if file.parent.name == "netbox" else ""
+        kinds.update(prefix + kind for kind in kinds_in(file))
 
-    def kinds(pattern: str, *packages: str) -> set[str]:
-        files = (file for package in packages for file in (SOURCES / package).rglob("*.py"))
-        return {kind for file in files for kind in re.findall(pattern, file.read_text())}
-
-    problems = kinds(r'Problem\(\s*"([a-z-]+)"', "core", "daemon", "cli")
-    scanned = kinds(r"make_problem\(\s*([A-Z_]+)", "daemon")
-    scanned = {vars(module)[name] for module in CHECKS for name in scanned & vars(module).keys()}
-    events = (
-        kinds(r'Report\.(?:warning|error)\(\s*"([a-z-]+)"', "routing") - HARMLESS - {"findings-not-served"}
-    )
-
-    assert set() == {*problems, *events, *scanned}.difference(KINDS)
+    assert {"forwarding-off", "key-missing", "netbox-low", "no-quorum"} <= kinds
+    assert set() == kinds.difference(KINDS)
 
 
 def test_a_stale_page_is_reported_and_regenerated(tmp_path: Path) -> None:

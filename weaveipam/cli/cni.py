@@ -22,7 +22,7 @@ import click
 from weaveipam.cli.common import Failure, common, failing_on, socket_flag
 from weaveipam.cli.flags import log_format_of
 from weaveipam.config.options import CNI_SOCKET_NAME, CNI_VERSIONS, DEFAULT_SOCKET
-from weaveipam.core.protocol.reports import Level, Report
+from weaveipam.core.protocol.reports import Level, LoggedProblem, Report
 from weaveipam.errors import ConfigError, WeaveipamError
 from weaveipam.system.log import PlainLog
 
@@ -240,7 +240,7 @@ def keep_plugins_installed(bin_dir: Path, network: str, log: PlainLog) -> NoRetu
             if isinstance(error, FileNotFoundError) and not any(bin_dir.glob("*")):
                 raise Failure(f"{bin_dir} was deleted. Restart the container to mount it again") from None
             why = f"cannot reinstall a missing CNI plugin: {error}. Delete this node's weaveipam pod"
-            log.update("plugins", Report.error("cni-not-installed", why=why))
+            log.update("plugins", LoggedProblem("cni-not-installed", why, level=Level.ERROR))
         time.sleep(PLUGINS_S)
 
 

@@ -28,7 +28,8 @@ from weaveipam.cli.cni import (
 from weaveipam.cli.common import Failure, common, load_or_fail, socket_flag
 from weaveipam.cli.flags import config_option, flags_of, log_format_of
 from weaveipam.config.routes import ROUTES, RoutesConfig, load_routes
-from weaveipam.core.protocol.reports import Level, Report
+from weaveipam.core.protocol.findings import Problem
+from weaveipam.core.protocol.reports import Level, LoggedProblem, Report
 from weaveipam.errors import ConfigError
 from weaveipam.routing.lazy_imports import hide_openssl, import_messages_only, reveal_ssl
 from weaveipam.system.log import PlainLog
@@ -177,7 +178,7 @@ def _run_routes(
     ready: Callable[[int], None] | None = partial(_install, installer, conf_dir, log) if installer else None
     if restore:
         threading.Thread(target=restore, args=(log,), name="plugins", daemon=True).start()
-    checks: list[Callable[[], list[Report]]] = [partial(_cni_findings, config, conf_dir)]
+    checks: list[Callable[[], list[Problem]]] = [partial(_cni_findings, config, conf_dir)]
     if ready and labels:
         from cni.migration import NetworkSwitch  # noqa: PLC0415 - only needed here
 
@@ -208,10 +209,10 @@ def _has_successor() -> bool:
     return False
 
 
-def _cni_findings(config: RoutesConfig, conf_dir: Path) -> list[Report]:
+def _cni_findings(config: RoutesConfig, conf_dir: Path) -> list[Problem]:
     """Returns a warning if weaveipam provides the pod network, but the runtime uses another configuration."""
     why = explain_unused_conflist(conf_dir) if config.pod_network else None
-    return [] if why is None else [Report.warning("cni-not-first", why=why)]
+    return [] if why is None else [Problem("cni-not-first", why)]
 
 
 def _install(installer: ConflistInstaller, conf_dir: Path, log: PlainLog, mtu: int) -> None:
@@ -219,7 +220,8 @@ def _install(installer: ConflistInstaller, conf_dir: Path, log: PlainLog, mtu: i
     try:
         path = installer(mtu)
     except OSError as error:
-        log.update("cni", Report.error("cni-not-installed", why=f"{error.filename}: {error.strerror}"))
+        why = f"{error.filename}: {error.strerror}"
+        log.update("cni", LoggedProblem("cni-not-installed", why, level=Level.ERROR))
         return
     if path is None:
         why = f"the configuration in {conf_dir} was edited manually, so it is kept"

@@ -20,7 +20,8 @@ from contextlib import suppress
 from weaveipam.client.errors import DaemonError
 from weaveipam.client.routes_client import RoutesClient
 from weaveipam.config.routes import RoutesConfig
-from weaveipam.core.protocol.reports import Report
+from weaveipam.core.protocol.findings import Problem
+from weaveipam.core.protocol.reports import Level, LoggedProblem, Report
 from weaveipam.routing.check.inspection import AppliedRouting, HostInspector
 from weaveipam.routing.check.server import remove_socket, serve
 from weaveipam.routing.firewall.expiry import EXPIRY_S, has_service_rules, set_expiry
@@ -37,7 +38,7 @@ from weaveipam.routing.pods.route_events import RouteEvents
 from weaveipam.routing.pods.tunnel_addresses import TunnelAddresses
 from weaveipam.routing.pods.tunnel_tracking import TunnelTracking
 from weaveipam.routing.rounds import Rounds
-from weaveipam.routing.services.calico import tunnel_reports
+from weaveipam.routing.services.calico import tunnel_findings
 from weaveipam.routing.services.driver.host import ServiceHost
 from weaveipam.routing.services.driver.loop import AnnouncerLoop
 from weaveipam.routing.state import State, StateFile
@@ -87,7 +88,7 @@ class RoutesLoop:
         config: RoutesConfig,
         log: PlainLog,
         ready: Callable[[int], None] | None,
-        findings: Callable[[], Sequence[Report]] = tuple,
+        findings: Callable[[], Sequence[Problem]] = tuple,
     ) -> None:
         self._config = config
         self._log = log
@@ -123,8 +124,8 @@ class RoutesLoop:
         )
         self._ended = False
 
-    def _findings(self) -> list[Report]:
-        tunnel = tunnel_reports(self._announcer.calico, self._tunnel_addresses.addresses.values())
+    def _findings(self) -> list[Problem]:
+        tunnel = tunnel_findings(self._announcer.calico, self._tunnel_addresses.addresses.values())
         return [*self._pods.findings(time.monotonic()), *tunnel]
 
     def wake(self) -> None:
@@ -236,7 +237,7 @@ class RoutesLoop:
         except OSError as error:
             advice = ". The process needs the capability NET_ADMIN" if error.errno == errno.EPERM else ""
             message = f"the kernel rejected a change: {error.strerror}{advice}"
-            self._log.update("kernel", Report.error("kernel-refused", why=message))
+            self._log.update("kernel", LoggedProblem("kernel-refused", message, level=Level.ERROR))
             self._state.publish(State(ready=False, detail=message))
             return
         self._log.update("kernel", None)

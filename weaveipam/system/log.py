@@ -14,7 +14,8 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import TextIO
 
-from weaveipam.core.protocol.reports import Level, Report
+from weaveipam.core.protocol.findings import Problem
+from weaveipam.core.protocol.reports import Level, Report, report_of
 
 
 class PlainLog:
@@ -38,8 +39,8 @@ class PlainLog:
         self._stream = stream
         self._clock = clock
         self._lock = threading.Lock()
-        self._unresolved: dict[str, Report] = {}
-        """The latest report on each unresolved topic."""
+        self._unresolved: dict[str, Report | Problem] = {}
+        """The latest report or finding on each unresolved topic."""
 
     def __call__(self, report: Report) -> None:
         """Writes a report, unless it is below the minimum level."""
@@ -50,17 +51,17 @@ class PlainLog:
             self._stream.write(line + "\n")
             self._stream.flush()
 
-    def update(self, topic: str, report: Report | None) -> None:
-        """Writes a report unless it repeats the topic's latest one. None marks the topic as resolved."""
+    def update(self, topic: str, report: Report | Problem | None) -> None:
+        """Writes a report or a finding unless it repeats the topic's latest one. None resolves the topic."""
         if self._unresolved.get(topic) == report:
             return
         if report is None:
             del self._unresolved[topic]
             return
         self._unresolved[topic] = report
-        self(report)
+        self(_as_report(report))
 
-    def update_all(self, group: str, reports: Mapping[str, Report]) -> None:
+    def update_all(self, group: str, reports: Mapping[str, Report | Problem]) -> None:
         """Calls `update` for each subject in `reports`, and marks the group's other subjects as resolved."""
         topics = {f"{group}: {subject}": report for subject, report in reports.items()}
         group_topics = [topic for topic in self._unresolved.copy() if topic.startswith(f"{group}: ")]
@@ -68,12 +69,12 @@ class PlainLog:
             self.update(topic, report)
 
     def standing(self) -> list[Report]:
-        """
-        Returns the latest report on each unresolved topic.
+        """Returns the latest log event on each unresolved topic."""
+        return [_as_report(entry) for entry in self._unresolved.copy().values()]
 
-        `weaveipam.routing.check.findings` turns the warnings and errors among them into findings.
-        """
-        return list(self._unresolved.copy().values())
+    def problems(self) -> list[Problem]:
+        """Returns the unresolved findings. A `Report` is only logged, whatever its level."""
+        return [entry for entry in self._unresolved.copy().values() if isinstance(entry, Problem)]
 
     def _format_json(self, report: Report) -> str:
         line = {"ts": self._timestamp(), "level": report.level.name.lower(), "event": report.event}
@@ -87,3 +88,7 @@ class PlainLog:
         seconds = self._clock()
         whole = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(seconds))
         return f"{whole}.{int(seconds % 1 * 1_000_000):06d}Z"
+
+
+def _as_report(entry: Report | Problem) -> Report:
+    return report_of(entry) if isinstance(entry, Problem) else entry

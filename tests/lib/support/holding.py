@@ -133,8 +133,8 @@ class Node:
             case messages.SetRules():
                 self.rules = action
                 self.announcer.note_rules(action.serial, now)
-            case messages.Warn(reports):
-                self.reports.update_all("address", {str(report): report for report in reports})
+            case messages.Warn(problems):
+                self.reports.update_all("address", {str(problem): problem for problem in problems})
             case Report():
                 self.reports(action)
 

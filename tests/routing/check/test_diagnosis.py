@@ -27,7 +27,7 @@ HEALTHY = Facts(own=UPLINK.source, port=6785, mtu=1450, protocol=87, prefixes=[P
 def said(**changes: Any) -> str:
     """The findings of the healthy host after some changes, one on each line."""
     reports = diagnose(replace(HEALTHY, **changes))
-    return "\n".join(f"{report.event}: {dict(report.fields)['why']}" for report in reports)
+    return "\n".join(f"{report.kind}: {report.detail}" for report in reports)
 
 
 def routed(**changes: Any) -> dict[str, Any]:

@@ -218,7 +218,7 @@ def assert_finding(change: str, expected: str, prefixes: Sequence[Prefix], clien
         choices = WEB, FAR, WEB._replace(address=ip_address("fd30::200"))
         facts = read_facts(RoutesConfig(), VIEW, prefixes, 1450, {it.address: it for it in choices})
         facts = replace(facts, drops=read_drops(Nftables(), packets(facts), force_reload=True))
-        return [(report.event, str(report.fields)) for report in diagnose(facts)]
+        return [(report.kind, report.detail) for report in diagnose(facts)]
 
     with closing(Segments()) as lab:
         host, script = lab.add("a", 0, 1), HEALTHY + change.replace(CLIENTS, OFFICE)

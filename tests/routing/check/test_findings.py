@@ -1,41 +1,60 @@
-"""Which reports are findings."""
+"""How the routes process logs its findings, and prepares them for the daemon."""
 
 from __future__ import annotations
 
 import io
 
 from weaveipam.core.protocol.findings import FINDINGS_MAX, Problem
-from weaveipam.core.protocol.reports import Level, Report
+from weaveipam.core.protocol.reports import Level, LoggedProblem, Report
 from weaveipam.routing.check.findings import findings_of
 from weaveipam.system.log import PlainLog
 
 
-def test_a_finding_lasts_as_long_as_its_report() -> None:
-    """A finding lasts as long as its report, whatever the log level."""
+def overlap(pool: str) -> Problem:
+    """A finding with a level and a field of its own."""
+    return LoggedProblem("pool-overlaps", "move it", level=Level.ERROR, fields={"pool": pool})
+
+
+def test_a_finding_lasts_until_it_is_cleared() -> None:
+    """A finding lasts until its topic is resolved, whatever the log level."""
     log = PlainLog("json", Level.ERROR, io.StringIO())
-    log.update("forwarding", Report.warning("forwarding-off", why="set it"))
-    log.update_all("pool", {name: Report.error("pool-overlaps", pool=name, why="move it") for name in "ab"})
-    assert len(findings_of(log.standing())) == 3
+    log.update("forwarding", Problem("forwarding-off", "set it"))
+    log.update_all("pool", {"a": overlap("a"), "b": overlap("b")})
+    assert len(findings_of(log.problems())) == 3
 
     log.update("forwarding", None)
-    log.update_all("pool", {"b": Report.error("pool-overlaps", pool="b", why="move it")})
-    assert [Problem("pool-overlaps", "pool b: move it", "b")] == findings_of(log.standing())
+    log.update_all("pool", {"b": overlap("b")})
+    assert [Problem("pool-overlaps", "pool b: move it", "b")] == findings_of(log.problems())
 
 
-def test_reports_without_an_outage_are_no_findings() -> None:
-    """An edited configuration works and is not a finding, but one that cannot be written is."""
-    harmless = [Report.info("cni-installed"), Report.warning("cni-not-installed", why="kept")]
+def test_a_finding_is_logged_once_under_its_kind() -> None:
+    """The log line has the kind as its event, then the fields, and the detail as `why`."""
+    stream = io.StringIO()
+    log = PlainLog("json", Level.INFO, stream)
+    for _ in range(2):
+        log.update("forwarding", Problem("forwarding-off", "set it"))
+        log.update("pool", overlap("a"))
 
-    assert [] == findings_of(harmless)
-    assert [Problem("cni-not-installed", "full")] == findings_of(
-        [Report.error("cni-not-installed", why="full")]
-    )
+    assert [line.partition(", ")[2] for line in stream.getvalue().splitlines()] == [
+        '"level": "warning", "event": "forwarding-off", "why": "set it"}',
+        '"level": "error", "event": "pool-overlaps", "pool": "a", "why": "move it"}',
+    ]
+
+
+def test_a_logged_warning_is_not_a_finding() -> None:
+    """An edited configuration works, so its warning is only logged."""
+    log = PlainLog("json", Level.INFO, io.StringIO())
+    log.update("cni", Report.warning("cni-not-installed", why="kept"))
+
+    assert [] == log.problems()
 
 
 def test_findings_are_few_and_short() -> None:
     """Findings stay few and short and keep their advice, even with thousands of nodes or addresses."""
-    nodes = Report.error("nodes-unreachable", nodes="10.0.0.1 " * 5000, why="set the mode")
-    addresses = [Report.warning("address-not-announced", address=n, why="no link") for n in range(100)]
+    nodes = LoggedProblem(
+        "nodes-unreachable", "set the mode", level=Level.ERROR, fields={"nodes": "10.0.0.1 " * 5000}
+    )
+    addresses = [LoggedProblem("address-not-announced", "no link", fields={"address": n}) for n in range(100)]
 
     *some, last = findings_of([nodes, *addresses])
 

@@ -95,7 +95,7 @@ def test_only_unrecognized_pods_are_reported(segments: Segments, script: str, wo
 
     def findings() -> list[str]:
         subprocess.run(["sh", "-ec", script], check=True)
-        return [str(report.fields) for report in kube_proxy_findings(PODS)]
+        return [report.detail for report in kube_proxy_findings(PODS)]
 
     assert [True] * bool(words) == [words in why for why in within(segments.add("a", 0, 1), findings)]
 
@@ -144,7 +144,7 @@ def test_flushed_rules_are_reported_while_kube_proxy_runs(segments: Segments) ->
 
     def kinds_after(script: str) -> list[str]:
         subprocess.run(["sh", "-ec", script], check=True)
-        return [report.event for report in watch.findings([4, 6])]
+        return [report.kind for report in watch.findings([4, 6])]
 
     def flush() -> None:
         with socket.create_server(("127.0.0.1", HEALTH_PORT)):

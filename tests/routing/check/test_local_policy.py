@@ -62,7 +62,7 @@ def findings_with_proxy(kubeconfig: Path, *flags: str) -> list[str]:
             wait_until(
                 log.read_text, accept=lambda text: 'proxyrules complete" ipfamily="ipv4"' in text.lower()
             )
-            return [str(report.fields) for report in local_policy_findings([4, 6])]
+            return [report.detail for report in local_policy_findings([4, 6])]
         finally:
             proxy.kill()
             wait_until(lambda: not is_running())  # a child that it has just forked keeps the port open

@@ -77,8 +77,8 @@ def test_the_cause_depends_on_the_way_and_the_size(result: ProbeResult, kind: st
     """The cause of a loss depends on the path and size. One finding names the node with both families."""
     (report,) = diagnose_losses([result, result._replace(family=6)], 6785)
 
-    assert report.event == kind
-    assert all(text in str(report.fields) for text in (words, "b (IPv4 and IPv6)"))
+    assert report.kind == kind
+    assert all(text in report.detail for text in (words, "b (IPv4 and IPv6)"))
 
 
 @pytest.mark.parametrize(
@@ -93,4 +93,4 @@ def test_the_suspect_link_comes_before_a_lower_mtu(lost: str, fine: str, words: 
 
     (report,) = diagnose_losses(results, 6785)
 
-    assert str(report.fields).index(words) < str(report.fields).index("podNetwork.mtu=1230")
+    assert report.detail.index(words) < report.detail.index("podNetwork.mtu=1230")

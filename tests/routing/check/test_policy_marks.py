@@ -45,6 +45,6 @@ def test_only_a_shared_mark_is_reported(segments: Segments, script: str, expecte
 
     def findings() -> list[str]:
         subprocess.run(["sh", "-ec", script], check=True)
-        return [report.event for report in mark_findings([ip_network("10.32.0.0/13")])]
+        return [report.kind for report in mark_findings([ip_network("10.32.0.0/13")])]
 
     assert expected == within(segments.add("a", 0, 1), findings)

@@ -89,7 +89,7 @@ def test_rejected_rules_are_critical(
 
     within(host, lambda: firewall.reconcile(inputs))
 
-    findings = findings_of(log.standing())
+    findings = findings_of(log.problems())
     assert {True} == {error in it.detail for it in findings}
     details = [it.detail for it in findings if KINDS[it.kind].severity == "critical"]
     for effect, detail in zip(critical, details, strict=True):
@@ -97,7 +97,7 @@ def test_rejected_rules_are_critical(
         assert "kernel-modules-extra" in detail
     restore.unlink()
     within(host, lambda: firewall.reconcile(inputs))
-    assert [] == findings_of(log.standing())
+    assert [] == findings_of(log.problems())
 
 
 def test_a_busy_iptables_does_not_mean_that_a_chain_is_gone(
@@ -132,7 +132,7 @@ def test_a_move_without_its_rule_is_no_finding(host: str) -> None:
     def change() -> None:
         firewall.reconcile(FirewallInputs(services={}, moved={address: ip_address("fd30::2")}))
         assert ["connections-not-passed"] == [report.event for report in log.standing()]
-        assert [] == findings_of(log.standing())
+        assert [] == findings_of(log.problems())
         firewall.reconcile(FirewallInputs(services={}, moved={address: ip_address("172.30.0.2")}))
         assert "WEAVEIPAM-MOVED" in of_host().save(4)
         firewall.reconcile(FirewallInputs(services={}))

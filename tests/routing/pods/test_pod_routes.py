@@ -74,7 +74,7 @@ class Node:
 
     def findings(self, now: float) -> list[str]:
         """The kind and the cause of each finding."""
-        return [f"{report.event}: {dict(report.fields)['why']}" for report in self.pods.findings(now)]
+        return [f"{report.kind}: {report.detail}" for report in self.pods.findings(now)]
 
 
 @pytest.fixture

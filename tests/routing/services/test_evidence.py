@@ -18,6 +18,7 @@ from support.holding import V4, V6, Node, local
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.fitness import BRIDGE_DROPS, DEFAULT_ROUTE
 from weaveipam.routing.check.cilium import cilium_findings
+from weaveipam.routing.check.findings import findings_of
 from weaveipam.routing.check.unanswered import unanswered_findings
 from weaveipam.routing.services.messages import Place, ProbeFilter, ReadHost
 from weaveipam.routing.services.node_probe import Target
@@ -142,7 +143,7 @@ def test_an_unanswered_address(segments: Segments, node: Node, dropped: str, exp
         holder.reconcile(*choices.values())
         reports = within(node.namespace, lambda: unanswered_findings(lambda: choices, [NEIGHBOUR], links))
 
-    assert expected == [dict(report.fields)["address"] for report in reports]
+    assert expected == [finding.subject for finding in findings_of(reports)]
 
 
 def test_an_interface_that_cilium_ignores(node: Node) -> None:

@@ -10,8 +10,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
-from typing import NamedTuple, TypeVar
+from dataclasses import dataclass, replace
+from typing import NamedTuple, Self, TypeVar
 
 from weaveipam.core.protocol.field_flags import Sentence
 
@@ -53,7 +53,12 @@ class Reference(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """A finding that needs attention."""
+    """
+    A finding that needs attention. Every process creates its findings as `Problem(kind, detail)`.
+
+    Two subclasses add optional fields: `ClusterProblem` lists the affected nodes and Services, and
+    `LoggedProblem` controls the log line of `weaveipam routes`.
+    """
 
     kind: str
     """A stable kebab-case name."""
@@ -67,8 +72,19 @@ class Problem:
     """
     The end of `detail` that says what to do. By default, that is everything after the first sentence.
 
-    Set it if `detail` quotes a user's text, which must not be presented as advice.
+    Set it with `with_advice` if `detail` quotes a user's text, which must not be presented as advice.
     """
+
+    def with_advice(self, advice: str) -> Self:
+        """
+        Returns the finding with `advice` appended to its `detail`, all of which becomes the summary.
+
+        Backticks mark commands in `advice`, so only the summary may quote a user's text.
+
+        >>> Problem("pool-full", "Pool a is full").with_advice("Widen it.").detail
+        'Pool a is full. Widen it.'
+        """
+        return replace(self, detail=f"{self.detail.removesuffix('.')}. {advice}", advice=advice)
 
     @property
     def summary(self) -> str:

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import Self
+
+from weaveipam.core.protocol.findings import Problem
 
 
 class Level(IntEnum):
@@ -44,3 +47,19 @@ class Report:
     def error(cls, event: str, /, **fields: str | int) -> Self:
         """Returns a report that something is not working."""
         return cls(Level.ERROR, event, tuple(fields.items()))
+
+
+@dataclass(frozen=True, slots=True)
+class LoggedProblem(Problem):
+    """A finding whose log line has another level than a warning, or more fields than `why`."""
+
+    level: Level = Level.WARNING
+    fields: Mapping[str, str | int] = field(default_factory=dict, hash=False)
+    """What is affected, such as an `address` or a `pool`. `weaveipam check` shows these before the detail."""
+
+
+def report_of(problem: Problem) -> Report:
+    """Returns the log event for a finding. It is named after the kind, and has the detail in `why`."""
+    if isinstance(problem, LoggedProblem):
+        return Report(problem.level, problem.kind, (*problem.fields.items(), ("why", problem.detail)))
+    return Report.warning(problem.kind, why=problem.detail)

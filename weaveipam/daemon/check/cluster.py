@@ -6,7 +6,6 @@ from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from typing import TypeAlias
 
 from weaveipam.client.cluster_problems import ClusterProblem
-from weaveipam.core.protocol.findings import Reference
 from weaveipam.core.protocol.requests.allocation import GetAllocations
 from weaveipam.core.protocol.requests.remote import MemberResponses
 
@@ -36,18 +35,3 @@ class ClusterChecks:
         It considers the members whose state has changed within a grace period, and the given ones.
         """
         return ()
-
-
-def make_problem(
-    kind: str,
-    summary: str,
-    advice: str,
-    nodes: tuple[str, ...] = (),
-    *,
-    services: tuple[str, ...] = (),
-    causes: tuple[Reference, ...] = (),
-    subject: str = "",
-) -> ClusterProblem:
-    """Returns a problem. Backticks mark commands in `advice`, so only `summary` may quote a user's text."""
-    detail = f"{summary.removesuffix('.')}. {advice}"
-    return ClusterProblem(kind, detail, subject, causes, advice, nodes, services)

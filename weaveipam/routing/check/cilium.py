@@ -5,14 +5,15 @@ from __future__ import annotations
 import socket
 from collections.abc import Iterator, Mapping
 
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.node_profile import Link
-from weaveipam.core.protocol.reports import Report
+from weaveipam.core.protocol.reports import LoggedProblem
 from weaveipam.routing.kernel.proxy_rules import has_rules
 from weaveipam.routing.model import Address
 from weaveipam.routing.services.messages import Places
 
 
-def cilium_findings(held: Mapping[Address, Places], links: Mapping[str, Link]) -> Iterator[Report]:
+def cilium_findings(held: Mapping[Address, Places], links: Mapping[str, Link]) -> Iterator[Problem]:
     """Yields a finding for each interface with a `layer2` address, but without an own address or a route."""
     bare = {name for name, link in links.items() if not (link.addresses or link.routes or link.is_default)}
     found = {it.device: key for key, places in held.items() for it in places if it.mode == "layer2"}
@@ -26,4 +27,4 @@ def cilium_findings(held: Mapping[Address, Places], links: Mapping[str, Link]) -
                 "ping, but not from the Service. On all nodes, route the pool's subnet to the interface of "
                 f"its clients: ip route add SUBNET dev {device}"
             )
-            yield Report.warning("service-route-missing", address=str(found[device]), why=why)
+            yield LoggedProblem("service-route-missing", why, fields={"address": str(found[device])})

@@ -15,7 +15,7 @@ from ipaddress import IPv6Network, ip_address
 from typing import Final, NamedTuple
 
 from weaveipam.config.cluster_facts import NO_STRICT_ARP, how_to_configure_proxy
-from weaveipam.core.protocol.reports import Report
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.routing.check.allow_rules import (
     NODES,
     PODS,
@@ -159,9 +159,9 @@ class Facts:
     """Where each test packet from `packets` is dropped. Packets that may pass are omitted."""
 
 
-def diagnose(facts: Facts) -> list[Report]:
+def diagnose(facts: Facts) -> list[Problem]:
     """Runs all checks on a host's facts, and returns the findings without duplicates."""
-    kernel_checks = (
+    checks = (
         _check_forwarding,
         _check_reverse_paths,
         _check_routed_clients,
@@ -169,9 +169,6 @@ def diagnose(facts: Facts) -> list[Report]:
         _check_conntrack,
         _check_foreign_routes,
         _check_mtu,
-    )
-    checks = (
-        *kernel_checks,
         _check_nat,
         _check_duplicates,
         _check_pod_firewall,
@@ -181,7 +178,7 @@ def diagnose(facts: Facts) -> list[Report]:
         _check_tunnel_firewall,
         _check_gossip_firewall,
     )
-    return list(dict.fromkeys(report for check in checks for report in check(facts)))
+    return list(dict.fromkeys(problem for check in checks for problem in check(facts)))
 
 
 def packets(facts: Facts) -> list[Packet]:
@@ -297,23 +294,23 @@ def _gossip_packets(facts: Facts) -> Iterator[list[Packet]]:
                 yield [packet._replace(protocol="udp", port=port, source_port=port) for port in ports]
 
 
-def _check_forwarding(facts: Facts) -> Iterator[Report]:
+def _check_forwarding(facts: Facts) -> Iterator[Problem]:
     for version in facts.non_forwarding_versions:
         why = (
             f"IPv{version} forwarding is off, so the clients of the Services that this node announces do not "
             f"reach pods. Turn it on, also in /etc/sysctl.d{_ENABLE_FORWARDING[version]}"
         )
-        yield Report.warning("forwarding-off", why=why)
+        yield Problem("forwarding-off", why)
     for device in sorted(facts.non_forwarding_devices):
         why = (
             f"the kernel does not forward packets from the device {device}. Turn it on, also in "
             "/etc/sysctl.d or in the network's configuration: "
             f"sysctl -w net.ipv4.conf.{device.replace('.', '/')}.forwarding=1"
         )
-        yield Report.warning("forwarding-off", why=why)
+        yield Problem("forwarding-off", why)
 
 
-def _check_reverse_paths(facts: Facts) -> Iterator[Report]:
+def _check_reverse_paths(facts: Facts) -> Iterator[Problem]:
     """
     Reports a strict reverse path filter that drops packets to borrowed addresses.
 
@@ -330,10 +327,10 @@ def _check_reverse_paths(facts: Facts) -> Iterator[Report]:
             f"strict reverse path filter of {', '.join(sorted(facts.strict))} drops some. On all nodes, "
             f"run: sysctl -w {' '.join(settings)}"
         )
-        yield Report.warning("reverse-path-strict", why=why)
+        yield Problem("reverse-path-strict", why)
 
 
-def _check_routed_clients(facts: Facts) -> Iterator[Report]:
+def _check_routed_clients(facts: Facts) -> Iterator[Problem]:
     """Reports strict reverse path filters that drop packets from Service clients behind a router."""
     # If the filters have dropped nothing, all clients may be on the local segment.
     if not facts.rp_filter_drops:
@@ -349,16 +346,16 @@ def _check_routed_clients(facts: Facts) -> Iterator[Report]:
             "reverse path filter drops the packets of clients behind a router. Loosen it on all nodes with "
             f"that network, also in /etc/sysctl.d{caution}: sysctl -w {settings}"
         )
-        yield Report.warning("reverse-path-strict", why=why)
+        yield Problem("reverse-path-strict", why)
 
 
-def _check_ipvs(facts: Facts) -> Iterator[Report]:
+def _check_ipvs(facts: Facts) -> Iterator[Problem]:
     if facts.ipvs_answers_arp:
         why = f"{NO_STRICT_ARP} {how_to_configure_proxy('ipvs-strict-arp=true')}"
-        yield Report.warning("ipvs-without-strict-arp", why=why)
+        yield Problem("ipvs-without-strict-arp", why)
 
 
-def _check_conntrack(facts: Facts) -> Iterator[Report]:
+def _check_conntrack(facts: Facts) -> Iterator[Problem]:
     if facts.connections >= _CONNTRACK_FULL_RATIO * facts.connections_max > 0:
         why = (
             f"the conntrack table is full or nearly full (limit {facts.connections_max}). At the limit, the "
@@ -366,10 +363,10 @@ def _check_conntrack(facts: Facts) -> Iterator[Report]:
             "/etc/sysctl.d and in conntrack.min of kube-proxy: "
             f"sysctl -w net.netfilter.nf_conntrack_max={2 * facts.connections_max}"
         )
-        yield Report.warning("conntrack-full", why=why)
+        yield Problem("conntrack-full", why)
 
 
-def _check_duplicates(facts: Facts) -> Iterator[Report]:
+def _check_duplicates(facts: Facts) -> Iterator[Problem]:
     """
     Reports duplicate node addresses.
 
@@ -381,10 +378,10 @@ def _check_duplicates(facts: Facts) -> Iterator[Report]:
             f"hardware address {hardware}. So running nodes can appear dead. Do not remove them. Give one "
             "of the two hosts another address. To see the hardware addresses of a host: ip -brief link"
         )
-        yield Report.warning("node-address-duplicate", why=why)
+        yield Problem("node-address-duplicate", why)
 
 
-def _check_foreign_routes(facts: Facts) -> Iterator[Report]:
+def _check_foreign_routes(facts: Facts) -> Iterator[Problem]:
     causes: dict[Prefix, str] = {}
     for route, path in facts.hiding_routes:
         if not facts.runs_calico:
@@ -395,7 +392,7 @@ def _check_foreign_routes(facts: Facts) -> Iterator[Report]:
         if cause := _describe_foreign_rule(path, facts.protocol):
             causes.setdefault(path.prefix, cause)
     for prefix, cause in causes.items():
-        yield Report.warning("route-overridden", why=f"packets to pods in {prefix} {cause}")
+        yield Problem("route-overridden", f"packets to pods in {prefix} {cause}")
 
 
 def _describe_foreign_rule(path: PathToAddress, protocol: int) -> str:
@@ -432,7 +429,7 @@ def _describe_outcome(path: PathToAddress) -> str:
     return f"go to {device}" if device else "are refused"
 
 
-def _check_mtu(facts: Facts) -> Iterator[Report]:
+def _check_mtu(facts: Facts) -> Iterator[Problem]:
     limits = [
         (path.to_node.mtu - (OVERHEAD_BYTES[path.node.version] if path.is_tunnelled else 0), path.to_node)
         for path in facts.paths
@@ -448,10 +445,10 @@ def _check_mtu(facts: Facts) -> Iterator[Report]:
             f"room for {limit}. Unless you can raise the MTU of that path, {how_to_set_mtu(advised)}, and "
             "create the pods again"
         )
-        yield Report.warning("mtu-too-large", why=why)
+        yield Problem("mtu-too-large", why)
 
 
-def _check_nat(facts: Facts) -> Iterator[Report]:
+def _check_nat(facts: Facts) -> Iterator[Problem]:
     sources = [path.to_node.source for path in facts.paths if path.is_tunnelled and path.to_node.source]
     if not facts.has_own_address and sources:
         why = (
@@ -459,10 +456,10 @@ def _check_nat(facts: Facts) -> Iterator[Report]:
             f"behind NAT, forward UDP port {facts.port} to it, and run weaveipam routes with --node-address "
             f"{sources[0]}. If not, correct the daemon's --advertise, or routes.node_address"
         )
-        yield Report.warning("node-behind-nat", why=why)
+        yield Problem("node-behind-nat", why)
 
 
-def _check_pod_firewall(facts: Facts) -> Iterator[Report]:
+def _check_pod_firewall(facts: Facts) -> Iterator[Problem]:
     """Reports firewalls that drop pod-to-pod packets or, only if those pass, node-to-pod packets."""
     dropped = [(prefix, pair) for prefix, pair in _pod_packets(facts) if facts.drops.keys() >= set(pair)]
     for prefix, pair in dropped:
@@ -474,7 +471,7 @@ def _check_pod_firewall(facts: Facts) -> Iterator[Report]:
             f"{drop.place} drops packets between pods in {prefix}. Add rules of your own for what pods need "
             f"on this host and outside the cluster, and let the cluster's packets pass: {command}"
         )
-        yield Report.warning("firewall-drops-pods", why=why)
+        yield Problem("firewall-drops-pods", why)
     if dropped:
         return
     for prefix, pair in _node_packets(facts):
@@ -485,10 +482,10 @@ def _check_pod_firewall(facts: Facts) -> Iterator[Report]:
                 f"{drop.place} drops packets from other nodes to pods in {prefix}, such as those from the "
                 f"API server to webhooks. Let them pass: {command}"
             )
-            yield Report.warning("firewall-drops-pods", why=why)
+            yield Problem("firewall-drops-pods", why)
 
 
-def _check_input_firewall(facts: Facts) -> Iterator[Report]:
+def _check_input_firewall(facts: Facts) -> Iterator[Problem]:
     for prefix, pair in _reply_packets(facts):
         if not facts.drops.keys() >= set(pair):
             continue
@@ -502,10 +499,10 @@ def _check_input_firewall(facts: Facts) -> Iterator[Report]:
             f"{drop.place} drops the replies of pods in {prefix} to their own node, so the kubelet's probes "
             f"fail. {remedy}: {for_pod_replies(drop, prefix)}"
         )
-        yield Report.warning("firewall-drops-pods", why=why)
+        yield Problem("firewall-drops-pods", why)
 
 
-def _check_service_firewall(facts: Facts) -> Iterator[Report]:
+def _check_service_firewall(facts: Facts) -> Iterator[Problem]:
     for group in _client_packets(facts):
         if group and facts.drops.keys() >= set(group):
             drop, address = facts.drops[group[0]], group[0].source
@@ -513,10 +510,10 @@ def _check_service_firewall(facts: Facts) -> Iterator[Report]:
                 f"{drop.place} drops packets from outside clients to the Services that this node announces. "
                 f"Admit your clients, to this address or its pool: {for_services(drop, address)}"
             )
-            yield Report.warning("firewall-drops-services", why=why)
+            yield Problem("firewall-drops-services", why)
 
 
-def _check_ipvs_firewall(facts: Facts) -> Iterator[Report]:
+def _check_ipvs_firewall(facts: Facts) -> Iterator[Problem]:
     """Reports each closed port once for each IP version, however many Service addresses have it."""
     dropped = (group[0] for group in _ipvs_packets(facts) if facts.drops.keys() >= set(group))
     for packet in {(it.destination.version, it.protocol, it.port): it for it in dropped}.values():
@@ -526,18 +523,18 @@ def _check_ipvs_firewall(facts: Facts) -> Iterator[Report]:
             f"{packet.destination}, because in kube-proxy's IPVS mode they count as input to the host. "
             f"Admit your clients on all nodes, to this address or its pool: {for_service_port(drop, packet)}"
         )
-        yield Report.warning("firewall-drops-services", why=why)
+        yield Problem("firewall-drops-services", why)
 
 
-def _check_tunnel_firewall(facts: Facts) -> Iterator[Report]:
+def _check_tunnel_firewall(facts: Facts) -> Iterator[Problem]:
     for packet in _tunnel_packets(facts):
         if (drop := facts.drops.get(packet)) is not None:
             side, command = "from" if packet.hook == "input" else "to", for_nodes(drop, packet, "udp")
             why = f"{drop.place} drops the tunnel's packets {side} other nodes. Open its port: {command}"
-            yield Report.warning("firewall-drops-tunnel", why=why)
+            yield Problem("firewall-drops-tunnel", why)
 
 
-def _check_gossip_firewall(facts: Facts) -> Iterator[Report]:
+def _check_gossip_firewall(facts: Facts) -> Iterator[Problem]:
     for group in _gossip_packets(facts):
         if not facts.drops.keys() >= set(group):
             continue
@@ -548,4 +545,4 @@ def _check_gossip_firewall(facts: Facts) -> Iterator[Report]:
                 "can appear dead. Do not remove them. Open the port: "
                 f"{for_nodes(drop, packet, 'udp', 'tcp')}"
             )
-            yield Report.warning("firewall-drops-gossip", why=why)
+            yield Problem("firewall-drops-gossip", why)

@@ -1,44 +1,28 @@
 """
-Turns logged problems that affect this node's pods or Services into findings for `weaveipam check`.
+Prepares the findings of this process for `weaveipam check`, so that they fit into packets and are readable.
 
-To add a finding, report a warning or an error with `PlainLog.update` or `update_all`, and clear it the same
-way once its cause is gone. The event name becomes the kind of the finding, and the `why` field should contain
-the cause and the command that fixes it. This module performs no I/O.
+A finding is a `Problem` that was passed to `PlainLog.update` or `update_all`. It lasts until it is cleared in
+the same way. This module performs no I/O.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from weaveipam.core.protocol.findings import FINDINGS_MAX, Problem
-from weaveipam.core.protocol.reports import Level, Report
+from weaveipam.core.protocol.reports import LoggedProblem
 
-HARMLESS = frozenset(
-    {
-        "flows-not-reset",
-        "daemon-away",
-        "routes-waiting",
-        "paths-not-monitored",
-        "neighbours-not-told",
-        "connections-not-passed",
-        "cni-not-installed",
-    }
-)
-"""Events whose warnings do not indicate an outage. They become findings only if they are logged as errors."""
 _VALUE_CHARACTERS_MAX = 120
 _DETAIL_CHARACTERS_MAX = 1300
 """Enough for the longest remedy, which opens firewalld for an IPv6 pool."""
 
 
-def findings_of(standing: Iterable[Report]) -> list[Problem]:
-    """Returns the sorted findings for `standing`, the reports of problems that are still unresolved."""
+def findings_of(problems: Iterable[Problem]) -> list[Problem]:
+    """Returns the problems sorted and shortened, and at most `FINDINGS_MAX` of each kind."""
     details: dict[str, dict[str, str]] = {}
-    for report in standing:
-        if report.level >= (Level.ERROR if report.event in HARMLESS else Level.WARNING):
-            fields = dict(report.fields)
-            subject = str(fields.get("address") or fields.get("pool") or "")
-            details.setdefault(report.event, {})[_detail(report)] = subject
+    for problem in problems:
+        details.setdefault(problem.kind, {})[_detail(problem)] = subject_of(problem)
     findings = []
     for kind, texts in sorted(details.items()):
         findings += [Problem(kind, *entry) for entry in sorted(texts.items())[:FINDINGS_MAX]]
@@ -48,12 +32,22 @@ def findings_of(standing: Iterable[Report]) -> list[Problem]:
     return findings
 
 
-def _detail(report: Report) -> str:
-    """Returns a report's `why` field, preceded by its other fields, which identify what is affected."""
-    fields = {name: str(value) for name, value in report.fields}
-    why = fields.pop("why", "")
-    subject = ", ".join(f"{name} {_truncate(value, _VALUE_CHARACTERS_MAX)}" for name, value in fields.items())
-    detail = _truncate(": ".join(filter(None, (subject, why))), _DETAIL_CHARACTERS_MAX)
+def subject_of(problem: Problem) -> str:
+    """Returns a problem's subject, which defaults to the address or the pool in its log line."""
+    fields = _fields(problem)
+    return problem.subject or str(fields.get("address") or fields.get("pool") or "")
+
+
+def _fields(problem: Problem) -> Mapping[str, str | int]:
+    return problem.fields if isinstance(problem, LoggedProblem) else {}
+
+
+def _detail(problem: Problem) -> str:
+    """Returns a problem's detail, preceded by the fields that identify what is affected."""
+    affected = ", ".join(
+        f"{name} {_truncate(str(value), _VALUE_CHARACTERS_MAX)}" for name, value in _fields(problem).items()
+    )
+    detail = _truncate(": ".join(filter(None, (affected, problem.detail))), _DETAIL_CHARACTERS_MAX)
     return detail.encode(errors="replace").decode()  # file and chain names can contain arbitrary bytes
 
 

@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from itertools import product
 
-from weaveipam.core.protocol.reports import Report
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.routing.kernel.nft_expressions import COUNTER, Expressions, equals, has_version
 from weaveipam.routing.kernel.nft_schema import INET
 from weaveipam.routing.kernel.own_table import Definition, NftChain, OwnTable
@@ -40,7 +40,7 @@ class ForwardWatch:
         self._is_dropping = False
         self._table = OwnTable(INET, TABLE)
 
-    def findings(self, prefixes: Sequence[Prefix]) -> list[Report]:
+    def findings(self, prefixes: Sequence[Prefix]) -> list[Problem]:
         """Returns a finding if most SYNs within these prefixes are dropped. No prefix ends the watch."""
         if prefixes != self._prefixes:
             self._table.remove()
@@ -48,7 +48,7 @@ class ForwardWatch:
         if prefixes:
             with suppress(OSError):  # the prediction is still reported
                 self._update(prefixes)
-        return [Report.warning("packets-lost", why=_WHY)] if self._is_dropping else []
+        return [Problem("packets-lost", _WHY)] if self._is_dropping else []
 
     def _update(self, prefixes: Sequence[Prefix]) -> None:
         counts = self._table.read_counters()

@@ -25,13 +25,14 @@ from typing import Any, NamedTuple
 from weaveipam.client.errors import DaemonError
 from weaveipam.client.routes_client import RoutesClient
 from weaveipam.config.routes import RoutesConfig
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.reports import Report
 from weaveipam.errors import REPORT_BUG
 from weaveipam.routing.check.cilium import cilium_findings
 from weaveipam.routing.check.diagnosis import Duplicate, diagnose, packets
 from weaveipam.routing.check.duplicates import find_duplicates
 from weaveipam.routing.check.facts import read_facts
-from weaveipam.routing.check.findings import findings_of
+from weaveipam.routing.check.findings import findings_of, subject_of
 from weaveipam.routing.check.firewalls import Nftables, read_drops
 from weaveipam.routing.check.forward_watch import ForwardWatch
 from weaveipam.routing.check.kube_proxy import FlushWatch, kube_proxy_findings, pod_prefixes
@@ -84,7 +85,7 @@ class HostInspector:
         config: RoutesConfig,
         log: PlainLog,
         repair: Callable[[], None],
-        others: Callable[[], Sequence[Report]],
+        others: Callable[[], Sequence[Problem]],
         announcer: AnnouncerLoop,
     ) -> None:
         self._config = config
@@ -105,7 +106,7 @@ class HostInspector:
         self._next_inspection_at = -math.inf
         self._has_tunnel = False
         self._duplicates: Sequence[Duplicate] = ()
-        self._unanswered: Sequence[Report] = ()
+        self._unanswered: Sequence[Problem] = ()
         self._sampled_at = time.monotonic() - random.uniform(0, SAMPLE_S / 2)
         self._results: Sequence[ProbeResult] = ()
         self._probed_at = -math.inf
@@ -123,15 +124,14 @@ class HostInspector:
                 addresses = [str(address) for address in self._prober.addresses(routed.prefixes).values()]
             except Exception as error:  # noqa: BLE001 - other programs' rules must not crash this process
                 why = f"cannot inspect the network: {error!r}. If this persists, {REPORT_BUG}"
-                self._report("host", [Report.warning("inspection-failed", why=why)])
+                self._report("host", [Problem("inspection-failed", why)])
                 self._next_inspection_at = time.monotonic() + REINSPECT_S
         elif depth == "packets" and self._config.pod_network:
             why = "weaveipam routes has not set the routes yet. If this persists, see its log."
             self._results = [ProbeResult(target["node"], 4, skipped=why) for target in request["targets"]]
-        reports = [
-            report for report in self._log.standing() if is_relevant(report, self._config.pools, routed)
-        ]
-        findings = findings_of(reports)
+        findings = findings_of(
+            problem for problem in self._log.problems() if is_relevant(problem, self._config.pools, routed)
+        )
         return {
             "findings": [(finding.kind, finding.detail) for finding in findings],
             "subjects": [finding.subject for finding in findings],  # COMPAT(0.7.0, running): it expects pairs
@@ -192,23 +192,23 @@ class HostInspector:
         facts = replace(facts, gossip_ports=routed.gossip_ports, duplicates=self._duplicates)
         facts = replace(facts, runs_calico=any(detection.method for detection in announcer.calico))
         facts = replace(facts, drops=read_drops(self._nftables, packets(facts), force_reload=force_reload))
-        reports = [*diagnose(facts), *self._others()]
-        may_drop = any(report.event == "firewall-drops-pods" for report in reports)
-        reports += self._forwarding.findings(routed.prefixes if may_drop else ())
-        reports += self._flushes.findings({used.version for used in (*routed.prefixes, *facts.announced)})
-        reports += local_policy_findings({used.version for used in (*routed.prefixes, *choices)})
-        reports += cilium_findings(held, links)
+        problems = [*diagnose(facts), *self._others()]
+        may_drop = any(problem.kind == "firewall-drops-pods" for problem in problems)
+        problems += self._forwarding.findings(routed.prefixes if may_drop else ())
+        problems += self._flushes.findings({used.version for used in (*routed.prefixes, *facts.announced)})
+        problems += local_policy_findings({used.version for used in (*routed.prefixes, *choices)})
+        problems += cilium_findings(held, links)
         due_at = self._sampled_at + max(SAMPLE_S, SAMPLE_PER_NODE_S * len(view.nodes))
         if force_reload or self._unanswered or (self._config.monitor_paths and time.monotonic() >= due_at):
             self._sampled_at = time.monotonic()
             self._unanswered = unanswered_findings(announcer.choices, announcer.watched(), links)
-        reports += self._unanswered
+        problems += self._unanswered
         if self._config.pod_network:
-            reports += kube_proxy_findings(pod_prefixes(routed.view, routed.prefixes))
-            reports += mark_findings(routed.prefixes)
+            problems += kube_proxy_findings(pod_prefixes(routed.view, routed.prefixes))
+            problems += mark_findings(routed.prefixes)
         self._has_tunnel = any(path.is_tunnelled for path in facts.paths)
-        self._next_inspection_at = time.monotonic() + (REINSPECT_S if reports else INSPECT_S)
-        self._report("host", reports)
+        self._next_inspection_at = time.monotonic() + (REINSPECT_S if problems else INSPECT_S)
+        self._report("host", problems)
 
     def _with_peers(self, view: View) -> View:
         """Adds the other members if none of them owns an address, as is common without a pod network."""
@@ -222,9 +222,9 @@ class HostInspector:
                         nodes[member["name"]] = ip_address(member["endpoint"].rpartition(":")[0].strip("[]"))
         return replace(view, nodes=nodes)
 
-    def _report(self, group: str, reports: Sequence[Report]) -> None:
+    def _report(self, group: str, entries: Sequence[Problem | Report]) -> None:
         with self._log_lock:
-            self._log.update_all(group, {str(report): report for report in reports})
+            self._log.update_all(group, {str(entry): entry for entry in entries})
 
     def _settings(self) -> list[tuple[str, str]]:
         """Returns the settings that must be equal on all nodes, limited to those that this node uses."""
@@ -235,14 +235,14 @@ class HostInspector:
         return [(name, str(value)) for name, value in settings.items()]
 
 
-def is_relevant(report: Report, pools: Collection[str], routed: AppliedRouting | None) -> bool:
+def is_relevant(problem: Problem, pools: Collection[str], routed: AppliedRouting | None) -> bool:
     """
-    Returns whether a logged report should become a finding.
+    Returns whether `weaveipam check` should show a logged problem.
 
-    The only exception is a report that a configured pool does not exist, while `*` selects other pools that
-    are routed. The default manifests list both `pods` and `*`, so that report would appear in every cluster
+    The only exception is that a configured pool does not exist, while `*` selects other pools that
+    are routed. The default manifests list both `pods` and `*`, so that problem would appear in every cluster
     that has no pool named `pods`.
     """
-    if report.event != "pool-not-routed" or "*" not in pools or not (routed and routed.prefixes):
+    if problem.kind != "pool-not-routed" or "*" not in pools or not (routed and routed.prefixes):
         return True
-    return dict(report.fields)["pool"] not in routed.view.missing
+    return subject_of(problem) not in routed.view.missing

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 
 from weaveipam.config.cluster_facts import HEALTH_PORT, how_to_configure_proxy
-from weaveipam.core.protocol.reports import Report
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.wording import listed
 from weaveipam.routing.kernel.addresses import read_own_addresses
 from weaveipam.routing.kernel.iptables import IptablesError, in_use
@@ -62,7 +62,7 @@ class FlushWatch:
     def __init__(self) -> None:
         self._had_table: set[int] = set()
 
-    def findings(self, versions: Iterable[int]) -> Iterator[Report]:
+    def findings(self, versions: Iterable[int]) -> Iterator[Problem]:
         """Yields a finding if the rules of one of these IP versions are missing."""
         if [*filter(self._is_flushed, versions)] and is_running():
             why = (
@@ -71,7 +71,7 @@ class FlushWatch:
                 "hour to notice. Restart it on this node. With kubeadm: kubectl -n kube-system rollout "
                 "restart daemonset kube-proxy. With K3s or RKE2, restart the node's service"
             )
-            yield Report.warning("kube-proxy-rules-flushed", why=why)
+            yield Problem("kube-proxy-rules-flushed", why)
 
     def _is_flushed(self, version: int) -> bool:
         with suppress(OSError):
@@ -99,7 +99,7 @@ def is_running() -> bool:
     return False
 
 
-def kube_proxy_findings(prefixes: Sequence[Prefix]) -> Iterator[Report]:
+def kube_proxy_findings(prefixes: Sequence[Prefix]) -> Iterator[Problem]:
     """Yields a finding for each IP version in which kube-proxy does not recognize the pods in `prefixes`."""
     for version in sorted({prefix.version for prefix in prefixes}):
         pods = [prefix for prefix in prefixes if prefix.version == version]
@@ -113,7 +113,7 @@ def kube_proxy_findings(prefixes: Sequence[Prefix]) -> Iterator[Report]:
             missed = [prefix for prefix in pods if not _is_recognized(prefix, detector)]
             criterion = f"from {detector}"
         if missed:
-            yield Report.warning("kube-proxy-masquerades-pods", why=_explain(criterion, missed, pods))
+            yield Problem("kube-proxy-masquerades-pods", _explain(criterion, missed, pods))
 
 
 def _explain(criterion: str, missed: Sequence[Prefix], pods: Sequence[Prefix]) -> str:

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
 from weaveipam.config.cluster_facts import NO_POD_CIDR, how_to_configure_proxy
-from weaveipam.core.protocol.reports import Report
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.wording import listed
 from weaveipam.routing.check.kube_proxy import is_running
 from weaveipam.routing.kernel.iptables_rules import iptables_chain
@@ -23,7 +23,7 @@ from weaveipam.routing.kernel.rules import DESTINATION, Field
 _NFT_EXTERNAL_CHAIN = re.compile(r"external-\w+-([^/]+/[^/]+)/")
 
 
-def local_policy_findings(versions: Iterable[int]) -> Iterator[Report]:
+def local_policy_findings(versions: Iterable[int]) -> Iterator[Problem]:
     """Yields a finding if this node's pods cannot reach such a Service in one of these IP versions."""
     if not is_running():
         return
@@ -39,7 +39,7 @@ def local_policy_findings(versions: Iterable[int]) -> Iterator[Report]:
             f"{NO_POD_CIDR} Pods on this node cannot reach {listed(sorted(services))} at that address. "
             f"Set kube-proxy's clusterCIDR to the pod CIDR. {how_to_configure_proxy('cluster-cidr=CIDR')}"
         )
-        yield Report.warning("kube-proxy-without-pod-cidr", why=why)
+        yield Problem("kube-proxy-without-pod-cidr", why)
 
 
 def _dropped_by_iptables(version: int) -> list[str]:

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from ring.address import Family
-from weaveipam.core.protocol.reports import Report
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.routing.check.flows import SYN, Sample
 from weaveipam.routing.pods.ipv6 import MTU_MIN_BYTES, how_to_set_mtu
 from weaveipam.routing.pods.tunnel import DEVICE
@@ -90,7 +90,7 @@ def judge_loss(result: ProbeResult, samples: Sequence[Sample]) -> ProbeResult:
 
 def diagnose_losses(
     results: Sequence[ProbeResult], port: int, passing: Collection[str] = ()
-) -> Iterator[Report]:
+) -> Iterator[Problem]:
     """
     Yields a finding for each kind of packet loss in `results`.
 
@@ -105,14 +105,14 @@ def diagnose_losses(
             'and IPv6 pods only if the nodes know each other by IPv6. Set mode = "auto" in [routes] on '
             "all nodes (Helm: podNetwork.mode)"
         )
-        yield Report.warning("packets-lost", why=why)
+        yield Problem("packets-lost", why)
     if vxlan := [result for result in silent if result.device == DEVICE]:
         why = (
             f"probes through the tunnel get no response from {_nodes(vxlan)}. {_OTHER_CAUSES} tcpdump -ni "
             f"any udp port {port}. If they do not arrive, allow UDP port {port} between the nodes in all "
             "firewalls and security groups, and forward it if a node is behind NAT"
         )
-        yield Report.warning("packets-lost", why=why)
+        yield Problem("packets-lost", why)
     if direct := [result for result in silent if result.device not in {"", DEVICE}]:
         why = (
             f"probes between pod addresses get no response from {_nodes(direct)}. {_OTHER_CAUSES} tcpdump "
@@ -120,21 +120,21 @@ def diagnose_losses(
             'as most clouds do. Allow the pools there, or set mode = "vxlan" in [routes] on all nodes '
             "(Helm: podNetwork.mode)"
         )
-        yield Report.warning("packets-lost", why=why)
+        yield Problem("packets-lost", why)
     if cut_off := [result for result in results if result.is_cut_off]:
         why = (
             f"other nodes reach {_nodes(cut_off)}, but neither pod traffic nor the daemon's requests pass "
             "between there and this node. Check the firewalls, security groups and routes between the two "
             "nodes in both directions, because packets may be lost in only one"
         )
-        yield Report.warning("packets-lost", why=why)
+        yield Problem("packets-lost", why)
     if large := [result for result in lost if result.small_us is not None]:
         fine = {*passing, *(result.node for result in results if result.full_us is not None)}
         why = (
             f"small packets reach {_nodes(large)}, but those of {large[0].size_bytes} bytes are lost, so "
             f"connections hang. {_suspect_link(large, fine)} {_mtu_remedy(large, results)}"
         )
-        yield Report.warning("large-packets-lost", why=why)
+        yield Problem("large-packets-lost", why)
 
 
 def _suspect_link(large: Sequence[ProbeResult], passing: set[str]) -> str:
@@ -160,7 +160,7 @@ def _mtu_remedy(large: Sequence[ProbeResult], results: Sequence[ProbeResult]) ->
     )
 
 
-def _diagnose_partial(lost: Sequence[ProbeResult]) -> Iterator[Report]:
+def _diagnose_partial(lost: Sequence[ProbeResult]) -> Iterator[Problem]:
     """Yields the findings for the paths on which some small packets pass."""
     groups: dict[tuple[str, bool], list[ProbeResult]] = {}
     for result in lost:
@@ -177,14 +177,14 @@ def _diagnose_partial(lost: Sequence[ProbeResult]) -> Iterator[Report]:
             f"{protocols} packets to the pods of {_nodes(results)} are lost, although other packets pass. "
             f"Unless another finding, such as conntrack-full, explains that, the usual cause is {cause}"
         )
-        yield Report.warning("packets-lost", why=why)
+        yield Problem("packets-lost", why)
     if lossy := [result for result in lost if result.is_lossy]:
         why = (
             f"more than {LOSS_MIN:.0%} of the probes to {_nodes(lossy)} keep getting lost, so connections "
             "stall. Look for a full conntrack table, an overloaded link, or a faulty member of a bond or "
             "ECMP route. To see the drops and errors at each end: ip -s link"
         )
-        yield Report.warning("packets-lost", why=why)
+        yield Problem("packets-lost", why)
 
 
 def _nodes(results: Sequence[ProbeResult]) -> str:

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
-from weaveipam.core.protocol.reports import Report
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.routing.kernel.iptables_rules import iptables_chain
 from weaveipam.routing.kernel.nftables_rules import nftables_chain
 from weaveipam.routing.model import Prefix
@@ -23,7 +23,7 @@ _FREE_BITS = 0x7FFC0000
 """The mark mask to suggest for Calico: its default without kube-router's two bits, limited to an int32."""
 
 
-def mark_findings(prefixes: Sequence[Prefix]) -> Iterator[Report]:
+def mark_findings(prefixes: Sequence[Prefix]) -> Iterator[Problem]:
     """Yields a finding if kube-router and Calico use the same mark, in any IP version of `prefixes`."""
     versions = {prefix.version for prefix in prefixes}
     if any(_calico_sets_mark(version) and _has_kube_router(version) for version in versions):
@@ -35,7 +35,7 @@ def mark_findings(prefixes: Sequence[Prefix]) -> Iterator[Report]:
             "environment variable, as RKE2's Canal does, change that variable instead. If Calico is "
             "uninstalled, reboot the node"
         )
-        yield Report.warning("policy-mark-conflict", why=why)
+        yield Problem("policy-mark-conflict", why)
 
 
 def _calico_sets_mark(version: int) -> bool:

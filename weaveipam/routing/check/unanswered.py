@@ -13,8 +13,9 @@ from contextlib import ExitStack, suppress
 from itertools import product
 from typing import NamedTuple
 
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.node_profile import Link
-from weaveipam.core.protocol.reports import Report
+from weaveipam.core.protocol.reports import LoggedProblem
 from weaveipam.routing.model import Address
 from weaveipam.routing.services.choice import Choice
 from weaveipam.routing.services.driver.sockets import LinkSocket
@@ -40,14 +41,16 @@ class _Sample(NamedTuple):
 
 def unanswered_findings(
     read_choices: Callable[[], Mapping[Address, Choice]], targets: Iterable[Target], links: Mapping[str, Link]
-) -> list[Report]:
+) -> list[Problem]:
     """Returns a finding for each sampled address that gets no response. It needs the capability NET_RAW."""
     samples = _choose_samples(read_choices().values(), targets, links)
     with suppress(OSError):
         silent = _find_silent({probe for it in samples for probe in (it.probe, it.control)})
         return [
-            Report.warning(
-                "service-address-unanswered", address=str(choice.address), why=_WHY.format(node=choice.node)
+            LoggedProblem(
+                "service-address-unanswered",
+                _WHY.format(node=choice.node),
+                fields={"address": str(choice.address)},
             )
             for choice, probe, control in samples
             if probe in silent and control not in silent and choice == read_choices().get(choice.address)

@@ -11,10 +11,12 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Collection, Mapping
+from dataclasses import replace
 from types import MappingProxyType
 from typing import NamedTuple
 
 from weaveipam.config.cluster_facts import INSTALL_MODULES
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.firewall.chains import (
     FROM_NODE,
@@ -78,13 +80,6 @@ class FirewallInputs(NamedTuple):
     """The addresses whose packets must be dropped unless kube-proxy has translated them."""
 
 
-class _Failure(NamedTuple):
-    """What it means that a chain cannot be installed."""
-
-    event: str
-    why: str
-
-
 class Firewall:
     """The reconciler for our iptables chains."""
 
@@ -139,7 +134,7 @@ class Firewall:
             for name in PARENTS
             if (inputs.services is not None if name in {*SERVICE_TREES, HOST_PORTS} else inputs.prefixes)
         }
-        failures: dict[_Failure, Report] = {}
+        failures: dict[str, Problem | Report] = {}
         is_clean = True
         for version in PROGRAMS:
             chains = self._desired_chains(version, inputs)
@@ -147,11 +142,9 @@ class Firewall:
                 try:
                     self._ensure_chain(chain, inputs, checks_tree=checks_trees)
                 except (OSError, IptablesError) as error:
-                    failure = _classify_failure(chain, inputs, error)
-                    why = f"{failure.why}. The error for IPv{version} was: {error}"
-                    failures.setdefault(failure, Report.warning(failure.event, why=why))
+                    failures.setdefault(*_describe_failure(chain, inputs, error))
             is_clean &= self._remove_unwanted(version, decidable.difference(chain.name for chain in chains))
-        self._log.update_all("firewall", {failure.why: report for failure, report in failures.items()})
+        self._log.update_all("firewall", failures)
         has_generation = self._iptables == Iptables("nft") and current[1] is not None
         is_complete = checks_trees and is_clean and not failures
         self._last_applied = current if has_generation and is_complete else None
@@ -231,20 +224,30 @@ class Firewall:
         return len(absent) == len(names)
 
 
-def _classify_failure(chain: Chain, inputs: FirewallInputs, error: Exception) -> _Failure:
+def _describe_failure(chain: Chain, inputs: FirewallInputs, error: Exception) -> tuple[str, Problem | Report]:
+    """Returns the effect of a chain that cannot be installed, and what to log once for that effect."""
+    cause = f"The error for IPv{chain.version} was: {error}"
     if chain.name == MOVED:  # this causes no outage, and some kernels lack the module
-        return _Failure("connections-not-passed", "the kernel needs the modules xt_TEE and xt_hl")
+        effect = "the kernel needs the modules xt_TEE and xt_hl"
+        return effect, Report.warning("connections-not-passed", why=f"{effect}. {cause}")
+    problem = _classify_failure(chain, inputs, error)
+    return problem.detail, replace(problem, detail=f"{problem.detail}. {cause}")
+
+
+def _classify_failure(chain: Chain, inputs: FirewallInputs, error: Exception) -> Problem:
     if isinstance(error, OSError | IptablesBusyError):
-        return _Failure("firewall-incomplete", "the iptables rules cannot be updated at the moment")
-    has_pool = any(prefix.version == chain.version for prefix in inputs.prefixes)
-    event, effect = "firewall-incomplete", "the firewall is incomplete"
+        return Problem("firewall-incomplete", "the iptables rules cannot be updated at the moment")
+    reason = f"because iptables rules cannot be installed. {INSTALL_MODULES}"
     if chain.name == MASQUERADE:
-        event, effect = "masquerade-missing", "pods on this node reach nothing outside the cluster"
-    elif chain.name == SERVICES:
-        event, effect = "port-filter-missing", "the host's ports, such as SSH, are open on Service addresses"
-    elif chain.name in {THIS_NODE, OTHER_NODES} and has_pool:
-        event, effect = "port-filter-missing", "pods on this node can reach the gossip and tunnel ports"
-    return _Failure(event, f"{effect}, because iptables rules cannot be installed. {INSTALL_MODULES}")
+        return Problem("masquerade-missing", f"pods on this node reach nothing outside the cluster, {reason}")
+    if chain.name == SERVICES:
+        effect = "the host's ports, such as SSH, are open on Service addresses"
+        return Problem("port-filter-missing", f"{effect}, {reason}")
+    has_pool = any(prefix.version == chain.version for prefix in inputs.prefixes)
+    if chain.name in {THIS_NODE, OTHER_NODES} and has_pool:
+        effect = "pods on this node can reach the gossip and tunnel ports"
+        return Problem("port-filter-missing", f"{effect}, {reason}")
+    return Problem("firewall-incomplete", f"the firewall is incomplete, {reason}")
 
 
 def remove_rules() -> list[str]:

@@ -18,6 +18,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from ring.address import Family
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.kernel.sysctls import NET_SYSCTLS
 from weaveipam.routing.model import TUNNEL_DEVICE
@@ -57,7 +58,7 @@ def enable_forwarding(versions: Collection[int], uplinks: Collection[int], log: 
             why = f"cannot change {error.filename or name}: {error.strerror}. Set {name}=1 on the host"
             if version == Family.V6:
                 why += ", after you have set accept_ra=2 on each device that relies on router advertisements"
-            report = Report.warning("forwarding-off", why=why)
+            report = Problem("forwarding-off", why)
         log.update(name, report)
     # A new device inherits the setting of `default`. If this write fails, `check --network` reports the
     # tunnel.

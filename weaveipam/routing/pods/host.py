@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 from ring.address import Family, blocks
 from weaveipam.config.routes import RoutesConfig
-from weaveipam.core.protocol.reports import Report
+from weaveipam.core.protocol.reports import Level, LoggedProblem, Report
 from weaveipam.routing.firewall.chains import Pods
 from weaveipam.routing.kernel.netlink import Netlink
 from weaveipam.routing.kernel.routes import MAIN_TABLE
@@ -308,9 +308,12 @@ class Host:
     def _report_pools(
         self, unrouted: Mapping[str, str], overlaps: Mapping[str, str], secondary_networks: Collection[str]
     ) -> None:
-        reports = {pool: Report.error("pool-overlaps", pool=pool, why=why) for pool, why in overlaps.items()}
+        reports = {
+            pool: LoggedProblem("pool-overlaps", why, level=Level.ERROR, fields={"pool": pool})
+            for pool, why in overlaps.items()
+        }
         reports |= {
-            pool: Report.error("pool-not-routed", pool=pool, why=why)
+            pool: LoggedProblem("pool-not-routed", why, level=Level.ERROR, fields={"pool": pool})
             for pool, why in unrouted.items()
             if pool not in secondary_networks
         }
@@ -404,7 +407,8 @@ class Host:
             )
             if hops.own is None:
                 why = "this node's own address is not known: set routes.node_address"
-            report = Report.error("nodes-unreachable", nodes=" ".join(sorted(map(str, unreachable))), why=why)
+            nodes = " ".join(sorted(map(str, unreachable)))
+            report = LoggedProblem("nodes-unreachable", why, level=Level.ERROR, fields={"nodes": nodes})
         self._log.update("unreachable", report)
 
 

@@ -20,6 +20,7 @@ from ipaddress import ip_interface
 from pathlib import Path
 from socket import if_indextoname
 
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.keys import CniContainer
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.firewall.stale_flows import reset_flows_to_ports
@@ -70,7 +71,7 @@ class HostPorts:
         if errors:
             advice = "Recreate the pods that have host ports"
             problems.append(f"cannot restore host ports: {'; '.join(errors)}. {advice}")
-        report = Report.warning("firewall-incomplete", why="; ".join(problems)) if problems else None
+        report = Problem("firewall-incomplete", "; ".join(problems)) if problems else None
         self._log.update("host ports", report)
 
     def _restore_missing(self, pods: list[tuple[Path, PodPorts]]) -> list[str]:

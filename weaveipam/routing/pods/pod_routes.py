@@ -20,7 +20,8 @@ from contextlib import suppress
 from ipaddress import ip_address
 from pathlib import Path
 
-from weaveipam.core.protocol.reports import Report
+from weaveipam.core.protocol.findings import Problem
+from weaveipam.core.protocol.reports import Level, LoggedProblem, Report
 from weaveipam.core.protocol.wording import listed
 from weaveipam.routing.kernel.netlink import Netlink
 from weaveipam.routing.kernel.routes import Route
@@ -108,18 +109,18 @@ class PodRoutes:
             return
         self._problems = {why: self._problems.get(why, now) for why in problems}
 
-    def findings(self, now: float) -> list[Report]:
+    def findings(self, now: float) -> list[Problem]:
         """Returns the problems that an operator needs to know about. Safe to call from any thread."""
         lasting = [why for why, since in self._problems.items() if now >= since + REPORT_DELAY_S]
-        reports = [Report.error("pod-cut-off", why=why) for why in lasting]
+        problems: list[Problem] = [LoggedProblem("pod-cut-off", why, level=Level.ERROR) for why in lasting]
         if now < self._recurred_at + FINDING_TTL_S:
             why = (
                 "another program keeps deleting routes to pods on this host. They are restored, but packets "
                 "are lost meanwhile. Make it leave the devices veth* alone. For NetworkManager, add "
                 "unmanaged-devices+=interface-name:veth* to the section [keyfile] of its configuration"
             )
-            reports.append(Report.warning("pod-routes-deleted", why=why))
-        return reports
+            problems.append(Problem("pod-routes-deleted", why))
+        return problems
 
     def _report_departures(self, before: Collection[LinkPart], remaining: Collection[LinkPart]) -> None:
         # A short-lived pod is known only from its notifications.

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address
 from typing import NamedTuple
 
-from weaveipam.core.protocol.reports import Level, Report
+from weaveipam.core.protocol.reports import Level, LoggedProblem, Report
 from weaveipam.routing.kernel.netlink import Netlink
 from weaveipam.routing.kernel.routes import RTN_UNICAST, RTN_UNREACHABLE, Route, dump_routes, encode_route
 from weaveipam.routing.model import Address, NodeRoute, Prefix, RouteChange
@@ -179,10 +179,13 @@ class RouteTable:
             for step, error in zip(steps, errors, strict=True)
             if error is not None and (step.present or error.errno not in _GONE)
         ]
-        report = None
+        problem = None
         if refused:
             route, error = refused[0]
-            fields = (("prefix", str(route.prefix)), ("node", str(route.node)), ("why", str(error.strerror)))
-            report = Report(Level.WARNING, "routes-refused", (("routes", len(refused)), *fields))
-        self.log.update(f"refused {self.mark.table}", report)
+            problem = LoggedProblem(
+                "routes-refused",
+                str(error.strerror),
+                fields={"routes": len(refused), "prefix": str(route.prefix), "node": str(route.node)},
+            )
+        self.log.update(f"refused {self.mark.table}", problem)
         return len(refused)

@@ -16,8 +16,8 @@ from functools import partial
 
 from weaveipam.client.errors import ConflictError, DaemonError
 from weaveipam.client.routes_client import RoutesClient
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.keys import GATEWAY, NODE, node_key
-from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.model import Address, Prefix, RoutedPool
 from weaveipam.routing.pods.underlay import contains
 from weaveipam.routing.rounds import Rounds
@@ -118,7 +118,7 @@ class TunnelAddresses:
                 self._sync_version(addresses, key_of(node, version), version, desired.get(version))
             except DaemonError as error:
                 errors.append(str(error))
-        report = Report.warning("node-address-missing", why="; ".join(errors))
+        report = Problem("node-address-missing", "; ".join(errors))
         self._log.update("sources", report if errors else None)
         if addresses != self.addresses:
             self.addresses = addresses

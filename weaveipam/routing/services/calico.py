@@ -13,7 +13,8 @@ from contextlib import suppress
 from ipaddress import IPv4Address, ip_address, ip_network
 from typing import NamedTuple
 
-from weaveipam.core.protocol.reports import Report
+from weaveipam.core.protocol.findings import Problem
+from weaveipam.core.protocol.reports import LoggedProblem
 from weaveipam.routing.model import IPVS_DEVICE, TUNNEL_DEVICE, Address
 from weaveipam.routing.services.holdings import Holdings
 from weaveipam.routing.services.interfaces import Interfaces
@@ -130,7 +131,7 @@ def refusal(address: Address) -> str:
     return f"{_RISK}. {_advice(address.version)}"
 
 
-def risk_report(address: Address, usual: str, device: str) -> Report:
+def risk_finding(address: Address, usual: str, device: str) -> Problem:
     """Returns the warning for an address on `device` that Calico could choose on its `usual` device."""
     why = f"{_RISK}, so it will not be added to {usual} again. {_advice(address.version)}"
     if device != usual:
@@ -138,17 +139,17 @@ def risk_report(address: Address, usual: str, device: str) -> Report:
             f"{_RISK} on {usual}, so it is on {device}. {_advice(address.version)}. "
             f"Or make your BGP daemon export {device}, and set routes.service_device to that name"
         )
-    return Report.warning("calico-autodetection", address=str(address), why=why)
+    return LoggedProblem("calico-autodetection", why, fields={"address": str(address)})
 
 
-def tunnel_reports(detections: Iterable[Detection], addresses: Collection[Address]) -> list[Report]:
+def tunnel_findings(detections: Iterable[Detection], addresses: Collection[Address]) -> list[Problem]:
     """Returns a warning for each of the tunnel's `addresses` that a running calico-node could choose."""
     running = [detection for detection in detections if detection.method]
     return [
-        Report.warning(
+        LoggedProblem(
             "calico-autodetection",
-            address=str(address),
-            why=f"{_RISK} on {TUNNEL_DEVICE}. {_advice(address.version)}",
+            f"{_RISK} on {TUNNEL_DEVICE}. {_advice(address.version)}",
+            fields={"address": str(address)},
         )
         for address in addresses
         if any(method.could_choose(Candidate(address, TUNNEL_DEVICE, _NEWEST), ()) for method in running)

@@ -13,7 +13,8 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple
 
-from weaveipam.core.protocol.reports import Report
+from weaveipam.core.protocol.findings import Problem
+from weaveipam.core.protocol.reports import LoggedProblem
 from weaveipam.routing.model import Address
 from weaveipam.routing.services.choice import Choice
 from weaveipam.routing.services.messages import Channel
@@ -83,7 +84,7 @@ class ConflictWatch:
             return True
         return False
 
-    def review(self, choices: Mapping[Address, Choice], now: float) -> Iterator[Report]:
+    def review(self, choices: Mapping[Address, Choice], now: float) -> Iterator[Problem]:
         """Forgets the conflicts that are over, and yields a warning for each that lasts."""
         for address, sighting in [*self.suspects.items()]:
             if now >= sighting.last_at + FORGET_S:
@@ -91,15 +92,15 @@ class ConflictWatch:
             elif choices[address].has_second_node:
                 self.suspects[address] = sighting._replace(first_at=now)
             elif sighting.last_at >= sighting.first_at + LASTING_S:
-                yield _conflict_report(choices[address], sighting.hardware)
+                yield _conflict_finding(choices[address], sighting.hardware)
 
 
-def _conflict_report(choice: Choice, hardware: str) -> Report:
+def _conflict_finding(choice: Choice, hardware: str) -> Problem:
     why = (
         f"the host {hardware} also uses this address, so clients may reach that host instead of the Service. "
         "Give that host another address, and exclude the pool from your DHCP server's range. If that host "
         "is a router with proxy ARP, set routes.probe = false instead"
     )
-    return Report.warning(
-        "service-address-conflict", address=str(choice.address), services=choice.services, why=why
+    return LoggedProblem(
+        "service-address-conflict", why, fields={"address": str(choice.address), "services": choice.services}
     )

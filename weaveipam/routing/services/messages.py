@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Literal, NamedTuple, TypeAlias
 
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.node_profile import Link
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.model import Address, DeviceAddress, DeviceState, Prefix, ServicePorts
@@ -176,7 +177,7 @@ class Export(NamedTuple):
 class Warn(NamedTuple):
     """Replaces the ongoing problems with addresses, which `weaveipam check` shows."""
 
-    reports: Sequence[Report]
+    problems: Sequence[Problem]
 
 
 Action: TypeAlias = (

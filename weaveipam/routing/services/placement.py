@@ -7,9 +7,9 @@ from ipaddress import IPv4Address, ip_network
 from typing import NamedTuple, Protocol
 
 from weaveipam.config.routes import RoutesConfig
-from weaveipam.core.protocol.reports import Report
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.routing.model import Address
-from weaveipam.routing.services.calico import CalicoGuard, Detection, refusal, risk_report
+from weaveipam.routing.services.calico import CalicoGuard, Detection, refusal, risk_finding
 from weaveipam.routing.services.choice import Choice
 from weaveipam.routing.services.holdings import Holdings
 from weaveipam.routing.services.interfaces import Interfaces
@@ -31,7 +31,7 @@ class Placement(Protocol):
 
     def place(
         self, choices: Iterable[Choice], calico: Sequence[Detection], /
-    ) -> Iterator[tuple[Address, Places | Refusal | Report]]:
+    ) -> Iterator[tuple[Address, Places | Refusal | Problem]]:
         """Yields the places or the refusal, and any warning, for each elected address of its modes."""
 
     def can_stay(self, address: Address, place: Place, /) -> bool:
@@ -78,7 +78,7 @@ class InterfacePlacement:
 
     def place(
         self, choices: Iterable[Choice], calico: Sequence[Detection]
-    ) -> Iterator[tuple[Address, Places | Refusal | Report]]:
+    ) -> Iterator[tuple[Address, Places | Refusal | Problem]]:
         # A detection without a method is based only on Calico's node annotations. If weaveipam provides the
         # pod network, those are left over from a migration.
         detections = [detection for detection in calico if detection.method or not self._config.pod_network]
@@ -98,7 +98,7 @@ class InterfacePlacement:
                 yield address, frozenset({place})
                 # If the preferred device exists, a BGP daemon may be set up to export only that one.
                 if options[0].device in self._host.indices and guard.is_at_risk(address, options[0]):
-                    yield address, risk_report(address, options[0].device, place.device)
+                    yield address, risk_finding(address, options[0].device, place.device)
 
     def can_stay(self, address: Address, place: Place) -> bool:
         link = self._host.link(place.device)

@@ -13,9 +13,10 @@ from ipaddress import IPv6Address
 from typing import NamedTuple
 
 from weaveipam.config.routes import RoutesConfig
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.fitness import ADDRESS_REFUSED, Fault
 from weaveipam.core.protocol.node_profile import Link
-from weaveipam.core.protocol.reports import Report
+from weaveipam.core.protocol.reports import Level, LoggedProblem
 from weaveipam.routing.model import Address
 from weaveipam.routing.services.calico import Detection
 from weaveipam.routing.services.choice import Choice
@@ -58,7 +59,7 @@ class Plan(NamedTuple):
     changes: dict[Address, Places]
     probes: list[Probe]
     reannounce: Collection[Address]
-    warnings: list[Report]
+    warnings: list[Problem]
     due_at: float
 
 
@@ -179,14 +180,14 @@ class Planner:
 
     def _find_targets(
         self, choices: Mapping[Address, Choice], calico: Sequence[Detection], now: float
-    ) -> tuple[dict[Address, Places], list[Report]]:
+    ) -> tuple[dict[Address, Places], list[Problem]]:
         """Returns the places of the addresses that this node is elected for and can hold, and warnings."""
         targets, warnings = {}, []
         for placement in self._placements:
             for address, result in placement.place(choices.values(), calico):
                 if isinstance(result, Refusal):
                     self._refuse(choices[address], result, now)
-                elif isinstance(result, Report):
+                elif isinstance(result, Problem):
                     warnings.append(result)
                     self.pending.add(address)
                 else:
@@ -253,7 +254,7 @@ class Planner:
         hardware = self._host.links[self._host.indices[device]].hardware
         return Probe(Channel("addresses", device, address.version), address, source, hardware)
 
-    def _warnings(self, choices: Iterable[Choice], now: float) -> Iterator[Report]:
+    def _warnings(self, choices: Iterable[Choice], now: float) -> Iterator[Problem]:
         """Reports addresses that this node cannot hold, and unannounced addresses that have endpoints."""
         unannounced = {
             it.address: it.why for it in choices if it.reason not in {"", "NoEndpoints", "NoFitNode"}
@@ -262,5 +263,6 @@ class Planner:
         reasons = {address: why for address, why in unannounced.items() if now >= self._unannounced[address]}
         reasons |= {address: why for address, (_, why) in self.failures.items()}
         for address, why in reasons.items():
-            yield Report.warning("address-not-announced", address=str(address), why=why)
-        yield from (Report.error("kernel-refused", why=why) for _, why in self._stuck.values())
+            yield LoggedProblem("address-not-announced", why, fields={"address": str(address)})
+        for _, why in self._stuck.values():
+            yield LoggedProblem("kernel-refused", why, level=Level.ERROR)

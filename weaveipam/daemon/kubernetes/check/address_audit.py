@@ -18,7 +18,7 @@ from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocati
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.core.protocol.wording import listed
-from weaveipam.daemon.check.cluster import ReadAllocations, make_problem
+from weaveipam.daemon.check.cluster import ReadAllocations
 from weaveipam.daemon.kubernetes.check.address_comparison import AddressComparison, Suspect, is_duplicate
 from weaveipam.daemon.kubernetes.check.address_users import is_current, list_uses
 from weaveipam.daemon.kubernetes.check.cluster_scan import api_failure_finding
@@ -128,11 +128,12 @@ def _make_findings(suspects: Sequence[Suspect]) -> Iterator[ClusterProblem]:
             "whose address it is, and recreate the other pods or Services."
         )
         cause = f"Kubernetes reports {address} for {listed([*map(str, suspect.uses)])}."
-        yield make_problem(DUPLICATE, cause, cure, tuple(sorted({use.node for use in suspect.uses} - {""})))
+        nodes = tuple(sorted({use.node for use in suspect.uses} - {""}))
+        yield ClusterProblem(DUPLICATE, cause, nodes=nodes).with_advice(cure)
     for node, uses in sorted(unallocated.items()):
         cure = (
             f"{_CAUSE_FIRST if node else ''}Recreate these {'pods' if node else 'Services'}. If another IPAM "
             "has assigned the addresses, import them or exclude them from the pool."
         )
         cause = f"Addresses are in use but not allocated, so they can be assigned again: {listed(uses)}."
-        yield make_problem(UNALLOCATED, cause, cure, (node,) if node else ())
+        yield ClusterProblem(UNALLOCATED, cause, nodes=(node,) if node else ()).with_advice(cure)

@@ -14,7 +14,6 @@ from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.client.responses import Announcement
 from weaveipam.core.protocol.findings import FINDINGS_MAX, SERVICE_UNANNOUNCED, Reference
 from weaveipam.core.protocol.wording import listed
-from weaveipam.daemon.check.cluster import make_problem
 from weaveipam.daemon.kubernetes.check.controller import APPLY
 from weaveipam.daemon.kubernetes.check.services import ENABLE, list_load_balancers
 from weaveipam.daemon.kubernetes.services.outages import ROUTES_PROCESS, AnnouncementState
@@ -43,7 +42,8 @@ def _denied_finding() -> ClusterProblem:
         "The daemons have no permission to watch Services or EndpointSlices. Nodes keep announcing the "
         "addresses that they know, but miss new Services and changes of endpoints."
     )
-    return make_problem(SERVICES_UNWATCHED, cause, f"{APPLY}, to restore the ClusterRoleBinding {BINDING}.")
+    cure = f"{APPLY}, to restore the ClusterRoleBinding {BINDING}."
+    return ClusterProblem(SERVICES_UNWATCHED, cause).with_advice(cure)
 
 
 def _outage_findings(outages: Sequence[Announcement]) -> list[ClusterProblem]:
@@ -93,4 +93,4 @@ async def _disabled_findings(client: Client) -> list[ClusterProblem]:
 def _finding(names: Sequence[str], why: str, cure: str, reason: str = "") -> ClusterProblem:
     verb = "can serve" if reason == "NoFitNode" else "announces"
     cause = f"No node {verb} {'Services' if names[1:] else 'Service'} {listed(names)}: {why}."
-    return make_problem(SERVICE_UNANNOUNCED, cause, cure, services=tuple(names))
+    return ClusterProblem(SERVICE_UNANNOUNCED, cause, services=tuple(names)).with_advice(cure)

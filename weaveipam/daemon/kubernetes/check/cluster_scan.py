@@ -17,7 +17,6 @@ from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.core.protocol.findings import NO_ANSWER
 from weaveipam.core.protocol.values import Pool
 from weaveipam.core.protocol.wording import UPGRADE_ADVICE, describe_incompatible, listed
-from weaveipam.daemon.check.cluster import make_problem
 from weaveipam.daemon.kubernetes.check import enforcement, migration, nodes, objects, sandboxes, services
 from weaveipam.daemon.kubernetes.check.announcements import announcement_findings
 from weaveipam.daemon.kubernetes.check.controller import APPLY, NAME, ControllerState, read_controller
@@ -150,7 +149,7 @@ async def scan_cluster(
 def api_failure_finding(cause: str) -> ClusterProblem:
     """Returns the finding for a check that could not run because an API request failed or timed out."""
     cure = "See whether the API server works, and whether this node reaches it through kube-proxy."
-    return make_problem(UNCHECKED, cause, cure)
+    return ClusterProblem(UNCHECKED, cause).with_advice(cure)
 
 
 def _failure_findings(failures: dict[str, Exception], namespace: str) -> Iterator[ClusterProblem]:
@@ -164,9 +163,10 @@ def _failure_findings(failures: dict[str, Exception], namespace: str) -> Iterato
             f"Run `kubectl -n {namespace} rollout restart daemonset/{DAEMON_SET} deployment/{NAME}`, because "
             "the pod's token is no longer valid, as happens when its ServiceAccount is re-created."
         )
-        yield make_problem(UNCHECKED, cause, cure)
+        yield ClusterProblem(UNCHECKED, cause).with_advice(cure)
     elif all(isinstance(error, ForbiddenError) for error in failures.values()):
-        yield make_problem(UNCHECKED, cause, f"{APPLY}, because the daemons lack an RBAC permission.")
+        cure = f"{APPLY}, because the daemons lack an RBAC permission."
+        yield ClusterProblem(UNCHECKED, cause).with_advice(cure)
     else:
         yield api_failure_finding(cause)
 
@@ -175,7 +175,8 @@ def _incompatible_findings(releases: Mapping[str, str]) -> Iterator[ClusterProbl
     """Yields a finding if a rollout has skipped a release. `releases` is `Members.incompatible`."""
     if releases:
         cause = f"The cluster is partitioned, because {describe_incompatible(releases)}."
-        yield make_problem(NO_ANSWER, cause, f"{UPGRADE_ADVICE.capitalize()}.", tuple(releases))
+        cure = f"{UPGRADE_ADVICE.capitalize()}."
+        yield ClusterProblem(NO_ANSWER, cause, nodes=tuple(releases)).with_advice(cure)
 
 
 def _earlier_identity_findings(members: Members) -> Iterator[ClusterProblem]:
@@ -194,7 +195,7 @@ def _earlier_identity_findings(members: Members) -> Iterator[ClusterProblem]:
     )
     identities = listed(members.earlier_identities)
     cause = f"An earlier identity, such as one left by a lost disk, was never removed: {identities}."
-    yield make_problem(NO_ANSWER, cause, cure, names)
+    yield ClusterProblem(NO_ANSWER, cause, nodes=names).with_advice(cure)
 
 
 def _add_pending_removals(findings: list[ClusterProblem], members: Members) -> Iterator[ClusterProblem]:

@@ -11,7 +11,6 @@ The functions in this module propagate the errors of the API client.
 from __future__ import annotations
 
 from weaveipam.client.cluster_problems import ClusterProblem
-from weaveipam.daemon.check.cluster import make_problem
 from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
 from weaveipam.daemon.kubernetes.check.pods import read_pods
 from weaveipam.kube import policies
@@ -40,7 +39,8 @@ async def policy_findings(client: Client, daemons: Object | None) -> list[Cluste
     what = "1 NetworkPolicy has" if policy_count == 1 else f"{policy_count} NetworkPolicy objects have"
     where = " on switched nodes" if enforcement.is_migrating else ""
     cure = policies.advice(namespace, migrating=enforcement.is_migrating)
-    return [make_problem(POLICIES, f"{what} no effect{where}, because no enforcer is enabled.", f"{cure}.")]
+    cause = f"{what} no effect{where}, because no enforcer is enabled."
+    return [ClusterProblem(POLICIES, cause).with_advice(f"{cure}.")]
 
 
 async def _enforcer_findings(client: Client, enforcement: policies.Enforcement) -> list[ClusterProblem]:
@@ -54,7 +54,7 @@ async def _enforcer_findings(client: Client, enforcement: policies.Enforcement) 
         elif enforcement.is_migrating:
             cure = "Upgrade the chart. With Kustomize, list the component migration after network-policy."
             cause = "kube-router also runs on unswitched nodes, where it bypasses the old network's policies."
-            return [make_problem(POLICIES, cause, cure)]
+            return [ClusterProblem(POLICIES, cause).with_advice(cure)]
         unprotected -= enforcer["status"]["numberReady"]
         if unprotected > 0:  # expected during a rollout, and on a new node
             unprotected -= sum(pod.is_in_replacement for pod in await read_pods(client, policies.ENFORCER))
@@ -63,7 +63,7 @@ async def _enforcer_findings(client: Client, enforcement: policies.Enforcement) 
     pods = f"-l app.kubernetes.io/name={policies.ENFORCER}"
     cure = f"See `kubectl -n {namespace} describe pod {pods}` and `kubectl -n {namespace} logs {pods}`."
     cause = f"kube-router is not ready on {unprotected} of the nodes, so pods there can be unprotected."
-    return [make_problem(POLICIES, cause, cure)]
+    return [ClusterProblem(POLICIES, cause).with_advice(cure)]
 
 
 async def _is_enforced_by_k3s(client: Client) -> bool:

@@ -7,7 +7,6 @@ from collections.abc import Collection
 from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.core.protocol.values import Pool
 from weaveipam.core.protocol.wording import listed
-from weaveipam.daemon.check.cluster import make_problem
 from weaveipam.kube.client import NODES, PODS, Client, Object
 from weaveipam.kube.migration import LABEL, is_migrating
 from weaveipam.kube.objects import only_identity
@@ -42,7 +41,7 @@ async def migration_findings(
             "set podNetwork.cniConfDir and podNetwork.cniBinDir to the container runtime's directories."
         )
     cause = f"Still on the old network: {_format_count(nodes, 'node')} and {_format_count(pods, 'pod')}."
-    return [make_problem(PENDING, cause, cure)]
+    return [ClusterProblem(PENDING, cause).with_advice(cure)]
 
 
 def _name_if_unmigrated(pod: Object, pools: Collection[Pool]) -> str:

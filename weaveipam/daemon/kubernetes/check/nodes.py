@@ -19,7 +19,6 @@ from weaveipam.core.protocol.findings import NO_ANSWER
 from weaveipam.core.protocol.requests.status import MemberView
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.core.protocol.wording import REMOVAL_RISK, listed, unreachable_causes
-from weaveipam.daemon.check.cluster import make_problem
 from weaveipam.daemon.kubernetes.check.object_helpers import age_s, get_or_none, is_pod_network
 from weaveipam.daemon.kubernetes.check.pods import REPLACEMENT_S, Phase, PodState, advice, read_pods
 from weaveipam.kube.client import NODES, Client, Object
@@ -153,7 +152,7 @@ async def excluded_findings(
         f"node selector in `kubectl -n {namespace} describe daemonset/{DAEMON_SET}`."
     )
     cause = f"No pod can get a network on {listed(names)}, because the DaemonSet has no pod there."
-    return [make_problem(DAEMON_MISSING, cause, cure, names)]
+    return [ClusterProblem(DAEMON_MISSING, cause, nodes=names).with_advice(cure)]
 
 
 def _if_without_network(new_s: float, node: Object) -> Object:
@@ -212,11 +211,12 @@ def findings(
             more, uninspected = uninspected, []
         if more:
             cause += f" {len(more)} more members are not responding, and were not inspected."
-        yield make_problem(NO_ANSWER if is_member else DAEMON_MISSING, cause, cure, (*names, *more))
+        kind = NO_ANSWER if is_member else DAEMON_MISSING
+        yield ClusterProblem(kind, cause, nodes=(*names, *more)).with_advice(cure)
     if newcomers.without_pod:
         cure, _ = advice(PodState(Phase.MISSING), f"daemonset/{DAEMON_SET}", namespace)
         cause = f"The DaemonSet has no pod for {newcomers.without_pod} of its nodes. {_EFFECT}"
-        yield make_problem(DAEMON_MISSING, cause, cure)
+        yield ClusterProblem(DAEMON_MISSING, cause).with_advice(cure)
 
 
 def _diagnose_pods(

@@ -7,7 +7,6 @@ The functions in this module propagate the errors of the API client.
 from __future__ import annotations
 
 from weaveipam.client.cluster_problems import ClusterProblem
-from weaveipam.daemon.check.cluster import make_problem
 from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.kube.client import (
@@ -42,18 +41,18 @@ async def key_findings(client: Client, keys: SharedKeys | None) -> list[ClusterP
     try:
         content = await secret.read()
     except NotFoundError:
-        return [
-            make_problem(KEY_MISSING, f"There is no Secret {SECRET}, {_EFFECT}", f"Run {create}. {recheck}")
-        ]
+        cause = f"There is no Secret {SECRET}, {_EFFECT}"
+        return [ClusterProblem(KEY_MISSING, cause).with_advice(f"Run {create}. {recheck}")]
     except DamagedError:
-        return [make_problem(KEY_MISSING, f"Secret {SECRET} has no valid key, {_EFFECT}", replace)]
+        cause = f"Secret {SECRET} has no valid key, {_EFFECT}"
+        return [ClusterProblem(KEY_MISSING, cause).with_advice(replace)]
     try:
         await keys.fill_secret(secret, content, Role.MEMBER)
     except ConflictError:
         pass  # another member was faster
     except (ForbiddenError, InvalidError) as error:
         cause = f"Secret {SECRET} lacks the cluster's key, {_EFFECT} This daemon cannot write it: {error}"
-        return [make_problem(KEY_MISSING, cause, replace)]
+        return [ClusterProblem(KEY_MISSING, cause).with_advice(replace)]
     return []
 
 
@@ -63,7 +62,7 @@ async def cluster_findings(client: Client) -> list[ClusterProblem]:
     if await get_or_none(client, CONFIG_MAPS, OBJECT, namespace) is not None:
         return []
     cure = f"Run `kubectl -n {namespace} create configmap {OBJECT}`."
-    return [make_problem(OBJECT_MISSING, f"There is no ConfigMap {OBJECT}, {_EFFECT}", cure)]
+    return [ClusterProblem(OBJECT_MISSING, f"There is no ConfigMap {OBJECT}, {_EFFECT}").with_advice(cure)]
 
 
 async def pool_findings(client: Client) -> list[ClusterProblem]:
@@ -72,4 +71,4 @@ async def pool_findings(client: Client) -> list[ClusterProblem]:
     problems = (state.get("data") or {}).get("problems", "").splitlines()
     cure = "Correct the pools in your values or in config.toml, or remove the obstacle."
     cause = f"The cluster keeps its earlier pools: {'; '.join(problems)}"
-    return [make_problem(NOT_APPLIED, cause, cure)] if problems else []
+    return [ClusterProblem(NOT_APPLIED, cause).with_advice(cure)] if problems else []

@@ -22,7 +22,6 @@ from weaveipam.core.protocol.findings import (
     one_line,
 )
 from weaveipam.core.protocol.wording import listed
-from weaveipam.daemon.check.cluster import make_problem
 from weaveipam.daemon.kubernetes.check.nodes import Host, NodeState, read_nodes
 from weaveipam.daemon.kubernetes.check.object_helpers import age_s, is_pod_network, seconds_since
 from weaveipam.daemon.kubernetes.check.pods import Phase
@@ -195,7 +194,7 @@ def _describe(kind: str, pods: Sequence[StuckPod], advice: str) -> ClusterProble
     message = one_line(pods[0].message[-_MESSAGE_CHARACTERS_MAX:], _MESSAGE_CHARACTERS_MAX)
     cause = f"{subject} had no network for over a minute, on {listed(nodes)}. The kubelet says: {message}"
     causes = () if _NO_PLUGIN.search(pods[0].message) else (Reference(REQUESTS_REFUSED),)
-    return make_problem(kind, cause, advice, nodes, causes=causes)
+    return ClusterProblem(kind, cause, nodes=nodes, causes=causes).with_advice(advice)
 
 
 def _advise(message: str, node: str, namespace: str) -> str:

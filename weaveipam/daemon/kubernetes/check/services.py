@@ -13,7 +13,6 @@ from typing import NamedTuple
 from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.core.protocol.findings import POOL_FULL, Reference
 from weaveipam.core.protocol.wording import listed
-from weaveipam.daemon.check.cluster import make_problem
 from weaveipam.daemon.kubernetes.check.controller import LEADER_CHANGE_S, NAME, ControllerState
 from weaveipam.daemon.kubernetes.check.object_helpers import age_s, get_or_none, seconds_since
 from weaveipam.kube.client import CONFIG_MAPS, Client, InvalidError, Keep, Object
@@ -120,13 +119,13 @@ def _warning(item: Object, deletion_s: float) -> ClusterProblem | None:
             return None
         cure = f"If the load balancer that added the finalizer is gone, run `{removal_command(item)}`."
         cause = f"Service {name} is deleted, but the finalizer {finalizers} keeps it and its address."
-        return make_problem(FINALIZER_LEFT, cause, cure, services=(name,), subject=name)
+        return ClusterProblem(FINALIZER_LEFT, cause, name, services=(name,)).with_advice(cure)
     if condition := condition_of(item, CONTESTED):
         cause = f"Service {name} is contested: {condition['message'][:MESSAGE_CHARACTERS_MAX]}."
-        return make_problem(SERVICE_CONTESTED, cause, _CONTESTED_CURE, services=(name,), subject=name)
+        return ClusterProblem(SERVICE_CONTESTED, cause, name, services=(name,)).with_advice(_CONTESTED_CURE)
     if condition := condition_of(item, DEGRADED):
         cause = f"Service {name} is degraded: {condition['message'][:MESSAGE_CHARACTERS_MAX]}"
-        return make_problem(SERVICE_DEGRADED, cause, _DEGRADED_CURE, services=(name,), subject=name)
+        return ClusterProblem(SERVICE_DEGRADED, cause, name, services=(name,)).with_advice(_DEGRADED_CURE)
     return None
 
 
@@ -137,7 +136,8 @@ def _summarize(warnings: Sequence[ClusterProblem]) -> Iterator[ClusterProblem]:
         yield from of_kind[:REASONS_MAX]
         if rest := tuple(finding.subject for finding in of_kind[REASONS_MAX:]):
             cause = f"More Services have such a problem: {listed(rest)}."
-            yield make_problem(kind, cause, "Run `kubectl describe service` for each.", services=rest)
+            cure = "Run `kubectl describe service` for each."
+            yield ClusterProblem(kind, cause, services=rest).with_advice(cure)
 
 
 async def list_load_balancers(client: Client, keep: Keep) -> list[Object]:
@@ -168,17 +168,17 @@ def findings(
         cause += "WeavePools, NetworkAttachmentDefinitions and claims are not served." + (
             f" {_describe_pending(served)}." if served else ""
         )
-        yield make_problem(CONTROLLER_DOWN, cause, controller.cure, services=_names(served))
+        yield ClusterProblem(CONTROLLER_DOWN, cause, services=_names(served)).with_advice(controller.cure)
     elif not controller.cure:
         overdue = [it for it in served if it.reason not in _TRANSIENT or it.pending_s >= LEADER_CHANGE_S]
         yield from _rejection_findings([service for service in overdue if service.reason])
         if unprocessed := [service for service in overdue if not service.reason]:
             cure = f"Correct the error in `kubectl -n {namespace} logs -l app.kubernetes.io/name={NAME}`."
             cause = f"{_describe_pending(unprocessed)}. The controller has reported no reason."
-            yield make_problem(PENDING, cause, cure, services=_names(unprocessed))
+            yield ClusterProblem(PENDING, cause, services=_names(unprocessed)).with_advice(cure)
     if disabled := [service for service in pending if not service.is_enabled]:
         cause = f"{_describe_pending(disabled)}: the class is {CLASSES[0]}, but Services are not turned on."
-        yield make_problem(PENDING, cause, ENABLE, services=_names(disabled))
+        yield ClusterProblem(PENDING, cause, services=_names(disabled)).with_advice(ENABLE)
 
 
 def _rejection_findings(services: Sequence[Pending]) -> Iterator[ClusterProblem]:
@@ -192,10 +192,10 @@ def _rejection_findings(services: Sequence[Pending]) -> Iterator[ClusterProblem]
         message = group[0].message.removesuffix(f". {cure}")[:MESSAGE_CHARACTERS_MAX]
         causes = tuple(Reference(POOL_FULL, pool) for pool in exhausted_pools(group[0].message))
         cause = f"{_describe_pending(group)}: {message}"
-        yield make_problem(PENDING, cause, f"{cure}.", services=_names(group), causes=causes)
+        yield ClusterProblem(PENDING, cause, services=_names(group), causes=causes).with_advice(f"{cure}.")
     if rest := sorted(service for group in groups[REASONS_MAX:] for service in group):
         cure = "See the reasons: `kubectl get events -A --field-selector reason=AllocationFailed`."
-        yield make_problem(PENDING, f"{_describe_pending(rest)}.", cure, services=_names(rest))
+        yield ClusterProblem(PENDING, f"{_describe_pending(rest)}.", services=_names(rest)).with_advice(cure)
 
 
 def _names(services: Sequence[Pending]) -> tuple[str, ...]:

@@ -20,7 +20,7 @@ from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.client.routes_client import RoutesClient
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.node_profile import HANDOVER_S, Link
-from weaveipam.core.protocol.reports import Report
+from weaveipam.core.protocol.reports import Level, LoggedProblem, Report
 from weaveipam.routing.kernel.iptables import PROGRAMS, rules_generation
 from weaveipam.routing.kernel.proxy_rules import has_rules
 from weaveipam.routing.model import Address, Prefix
@@ -145,8 +145,8 @@ class AnnouncerLoop:
             case messages.Export(prefixes) if prefixes != self.exported:
                 self.exported = prefixes
                 self._update_routes()
-            case messages.Warn(reports):
-                self._log.update_all("address", {str(report): report for report in reports})
+            case messages.Warn(problems):
+                self._log.update_all("address", {str(problem): problem for problem in problems})
             case Report():
                 self._log(action)
 
@@ -165,7 +165,7 @@ class AnnouncerLoop:
                 note = partial(self._note_facts, host.read(request))
         except OSError as error:
             why = f"the kernel refuses the addresses of Services: {error.strerror or error}"
-            report = Report.error("kernel-refused", why=why)
+            report = LoggedProblem("kernel-refused", why, level=Level.ERROR)
         self._log.update("announcer", report)
         self._post(note)
 

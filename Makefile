@@ -81,7 +81,7 @@ test-all: $(if $(WHEEL),$(INSTALLED)/tests,$(VENV)/dev $(VENV)/installed) ## run
 	$(BIN)/python hatch_build.py
 	exec $(BIN)/pytest --numprocesses=logical --dist=worksteal $(SELECTED) $(ARGS)
 
-test-changed: ## run the checks, and the tests that your changes can affect; BASE=COMMIT
+test-changed: ## run the checks and the tests closest to your changes (a few minutes); BASE=COMMIT
 	@CI_BASE="$(BASE)" exec .ci/run check affected
 
 test-fresh: $(VENV)/installed ## run the demo and tests on a minimal Debian (needs root and debootstrap)

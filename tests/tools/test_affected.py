@@ -1,74 +1,59 @@
-"""`make test-changed` selects the tests that a change can affect."""
+"""`make test-changed` selects the tests that are closest to a change."""
 
 from __future__ import annotations
 
-import fnmatch
 import shutil
 import subprocess
 from pathlib import Path
 
 import pytest
 
-from tools.affected import AFFECTED, ROOT, affected_tests, changed_files, patterns_for
+from tools.affected import ROOT, changed_files, nearby_tests, own_tests
 
 pytestmark = pytest.mark.sources
 
-ALL = sorted(str(path.relative_to(ROOT)) for path in (ROOT / "tests").rglob("test_*.py"))
+ALL = {str(path.relative_to(ROOT)) for path in (ROOT / "tests").rglob("test_*.py")}
 
 
 @pytest.mark.parametrize(
-    ("changed", "included", "excluded"),
+    ("changed", "included"),
     [
-        ("weaveipam/controller/nodes/removal.py", "controller/nodes/test_controller", "e2e/test_veth"),
-        ("weaveipam/cli/history.py", "e2e/test_history", "e2e/test_backup"),
-        ("weaveipam/core/README.md", "architecture/test_links", "ring/test_ring"),
-        ("weaveipam/routing/services/driver/ipvs.py", "routing/services/test_responder", "e2e/test_veth"),
-        ("weaveipam/routing/kernel/own_table.py", "routing/pods/test_tunnel_tracking", "ring/test_ring"),
-        ("weaveipam/routing/services/choice.py", "daemon/kubernetes/services/test_election", "e2e/test_veth"),
-        ("weaveipam/daemon/kubernetes/services/terms.py", "routing/services/test_announcer", "e2e/test_veth"),
-        ("weaveipam/daemon/kubernetes/pod_cache.py", "e2e/test_pod_objects", "ring/test_ring"),
-        ("weaveipam/daemon/http/documents.py", "client/test_clients", "e2e/test_veth"),
-        ("deploy/monitoring/rules.yaml", "e2e/test_monitoring", "e2e/test_veth"),
-        ("docs/faq.md", "architecture/test_manual", "e2e/kubernetes/test_manual"),
-        ("docs/python.md", "client/test_public_api", "e2e/test_tutorial"),
-        ("docs/install.md", "e2e/test_systemd_hosts", "e2e/test_tutorial"),
-        ("tests/ring/test_space.py", "ring/test_space", "ring/test_ring"),
-        ("tests/cni/conftest.py", "cni/test_shim", "ring/test_ring"),
-        ("tests/lib/support/kubernetes_page.py", "e2e/test_helm", "ring/test_ring"),
-        ("tests/lib/support/loopback.py", "controller/test_free_list", "ring/test_ring"),
+        pytest.param(
+            "weaveipam/controller/nodes/removal.py", "controller/nodes/test_controller", id="mirror"
+        ),
+        pytest.param("cni/native/veth.c", "cni/test_shim", id="parent of a missing mirror"),
+        pytest.param("weaveipam/routing/check/findings.py", "routing/services/test_calico", id="importer"),
+        pytest.param("docs/python.md", "client/test_public_api", id="reader of a page"),
+        pytest.param("tests/ring/test_space.py", "ring/test_space", id="test"),
+        pytest.param("tests/cni/conftest.py", "cni/test_shim", id="fixture"),
+        pytest.param("tests/lib/support/holding.py", "routing/services/test_responder", id="helper"),
+        pytest.param("weaveipam/core/README.md", "architecture/test_links", id="always"),
     ],
 )
-def test_a_local_change_selects_some_tests(changed: str, included: str, excluded: str) -> None:
-    """Tests are selected by the table, by their directory, and by the helpers and fixtures that they use."""
-    selected = affected_tests([changed])
+def test_a_change_selects_nearby_tests(changed: str, included: str) -> None:
+    """Tests are selected by their directory and by what they use, and unrelated tests are not."""
+    selected = nearby_tests([changed])
 
     assert f"tests/{included}.py" in selected
-    assert f"tests/{excluded}.py" in {*ALL} - {*selected}
+    assert "tests/ring/test_ring.py" in ALL.difference(selected)
 
 
-@pytest.mark.parametrize("changed", ["ring/space.py", "weaveipam/new/a.py", "Makefile", "tests/conftest.py"])
-def test_any_other_change_selects_all_tests(changed: str) -> None:
-    """A file that the table does not know can affect anything."""
-    assert ALL == affected_tests([changed])
+@pytest.mark.parametrize("changed", ["weaveipam/core/protocol/values.py", "Makefile", "tests/conftest.py"])
+def test_a_central_file_selects_few_tests(changed: str) -> None:
+    """A file that can affect every test still selects a small part of them."""
+    assert 0 < len(nearby_tests([changed])) < len(ALL) / 8
 
 
-@pytest.mark.parametrize("package", ["cni", "ring", "simulations", "tools", "weaveipam"])
-def test_a_module_selects_its_own_tests(package: str) -> None:
-    """A module selects the nearest test file with its name, even if that file does not import the module."""
-    for file in (ROOT / package).rglob("*.py"):
-        module = str(file.relative_to(ROOT))
-        directories = Path(module.removeprefix("weaveipam/")).parents
-        candidates = (f"tests/{directory}/test_{file.name}" for directory in directories)
-        if own := next((test for test in candidates if test in ALL), None):
-            assert any(fnmatch.fnmatch(own, f"tests/{it}*") for it in patterns_for(module)), module
+def test_slow_tests_run_only_for_their_own_module() -> None:
+    """Slow tests run if their file has changed or is named after a changed module, unless it was deleted."""
+    changed = ["ring/space.py", "tests/cni/test_shim.py", "tests/cni/test_deleted.py", "docs/faq.md"]
+
+    assert own_tests(changed) == ["tests/cni/test_shim.py", "tests/ring/test_space.py"]
 
 
-def test_the_table_is_up_to_date() -> None:
-    """Every pattern matches a file, so that renaming a test cannot drop it unnoticed."""
-    patterns = {pattern for tests in AFFECTED.values() for pattern in tests.format(name="").split()}
-
-    assert [] == [pattern for pattern in patterns if not fnmatch.filter(ALL, f"tests/{pattern}*")]
-    assert [] == [source for source in AFFECTED if not any(ROOT.glob(f"{source}*"))]
+def test_no_change_selects_no_test() -> None:
+    """Not even the tests of the sources' rules run if nothing has changed."""
+    assert nearby_tests([]) == []
 
 
 @pytest.mark.skipif(not shutil.which("git"), reason="needs git")

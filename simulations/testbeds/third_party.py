@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 VARIABLE = "THIRD_PARTY_BIN"
-"""The environment variable for their directory. CONTRIBUTING.md lists the expected files."""
+"""The environment variable for their directory. docs/design/testing.md lists the expected files."""
 
 
 def find_supplied(name: str) -> Path | None:

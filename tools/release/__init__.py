@@ -1,1 +1,1 @@
-"""Builds the release artifacts. CONTRIBUTING.md describes the release process."""
+"""Builds the release artifacts. docs/design/releases.md describes the release process."""

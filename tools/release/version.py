@@ -18,7 +18,7 @@ METADATA = "tools/release/metadata.yaml"
 CONTRACT = "v1beta2"
 """The Cluster API contract version that a new release series implements."""
 
-_FILES = ("README.md", "CONTRIBUTING.md", "docs/**/*.md", "deploy/**/*")
+_FILES = ("README.md", "docs/**/*.md", "deploy/**/*")
 _BEFORE_THE_VERSION = (
     r"\bweaveipam[:/-]v?",  # an image, a clusterctl provider or its directory, or a release artifact
     r"\bnewName: weaveipam\n +newTag: ",  # a kustomization

@@ -1,8 +1,7 @@
 """
 All kinds of findings, with the area, the severity and the alert of each.
 
-To add a kind, list it here, describe it in tools/finding_meanings.toml, and run `make generate`. Report
-it as a `Problem` from a source of `weaveipam.daemon.check.findings`.
+To add a kind, follow "Add a finding" in weaveipam/daemon/README.md.
 """
 
 from __future__ import annotations

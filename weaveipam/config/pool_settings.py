@@ -279,7 +279,7 @@ _SETTINGS = (
         "fast_failover",
         Type.SWITCH,
         "--fast-failover",
-        "Fail over after a node is unresponsive for 1 s instead of 3 s. Each failover resets connections.",
+        "Fail over after a node is unresponsive for 0.5 s instead of 2.6 s. That resets connections.",
         default=False,
     ),
     Setting(

@@ -274,7 +274,7 @@ class PoolSync:
         if not is_edit:
             return item
         generation = item["metadata"]["generation"]  # gives each change a distinct event
-        message = f"the members have agreed to generation {generation} of pool {pool}"
+        message = f"pool {pool} now has the settings of generation {generation}"
         await self._recorder.record(POOLS, item, Event("Changed", message, is_warning=False))
         if table and (event := freed_event(table, self.table(pool), _draining_ranges(item))):
             await self._recorder.record(POOLS, item, event)

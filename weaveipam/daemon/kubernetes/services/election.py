@@ -58,7 +58,7 @@ SUBNETS_MAX = 64
 """The most subnets whose reserved addresses are reported, because each node may have a subnet of its own."""
 UNFIT_MAX = 20
 """The most faults that are listed, because all nodes may have the same one."""
-_NO_FIT_NODE = "{} {}, but no fit node is eligible"
+_NO_FIT_NODE = "{} {}, but no healthy node is eligible"
 _REMOVE_ADVICE = "Remove it from the pool, and give the Service another address"
 _PROXY_ARP_ADVICE = "If that host is a router with proxy ARP, set routes.probe = false instead"
 

@@ -9,6 +9,7 @@ from functools import partial
 from typing import NamedTuple
 
 from weaveipam.client.responses import AnnouncementPreview, CalicoDetection
+from weaveipam.config.config import Config
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.requests import Ask, Response
@@ -72,6 +73,24 @@ def _calico_detections(node: NodeWatch, pods: PodCache) -> list[CalicoDetection]
     return detections(node.calico, variables)
 
 
+def _create_election(
+    client: Client, config: Config, ask: Ask, node: NodeWatch, pods: PodCache
+) -> ElectionLoop:
+    """Returns the Service election, which runs again whenever this Node or its pods change."""
+    election = ElectionLoop(
+        client,
+        config.name,
+        config.data_dir,
+        ask,
+        lambda: node.addresses,
+        pods.is_daemon_ready,
+        lambda: node.is_cordoned,
+    )
+    election.calico = lambda: _calico_detections(node, pods)
+    node.on_change = pods.on_change = election.wake
+    return election
+
+
 async def start_kubernetes(
     stack: AsyncExitStack,
     reloader: Reloader,
@@ -88,17 +107,7 @@ async def start_kubernetes(
     node = NodeWatch(client, config.name, config.data_dir, ask, report)
     last_uid = stored_node_uid(config.data_dir)
     pods = PodCache(client, config.name, report)
-    services = ElectionLoop(
-        client,
-        config.name,
-        config.data_dir,
-        ask,
-        lambda: node.addresses,
-        pods.is_daemon_ready,
-        lambda: node.is_cordoned,
-    )
-    services.calico = lambda: _calico_detections(node, pods)
-    node.on_change = pods.on_change = services.wake
+    services = _create_election(client, config, ask, node, pods)
     bgp = Advertiser(client, config.name, services.wake)
     services.advertise, services.bgp_faults = bgp.advertise, lambda: bgp.health.faults
     advertised.is_service_address = services.has

@@ -31,7 +31,7 @@ import importlib
 import pkgutil
 import sys
 from functools import cache
-from importlib.machinery import ModuleSpec
+from importlib.machinery import ModuleSpec, SourceFileLoader
 from importlib.util import module_from_spec
 from pathlib import Path
 from traceback import extract_tb
@@ -76,7 +76,7 @@ def _load_file(path: Path) -> ModuleType:
         source = path.read_bytes()
     except OSError as error:
         raise LookupError(f"cannot read the scenario {path}: {error.strerror}") from None
-    module = module_from_spec(ModuleSpec(str(path), loader=None))
+    module = module_from_spec(ModuleSpec(str(path), SourceFileLoader(str(path), str(path))))
     sys.modules[str(path)] = module  # dataclasses look up their module
     module.__file__ = str(path)
     try:

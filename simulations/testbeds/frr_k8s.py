@@ -140,7 +140,7 @@ class FrrK8s:
         """Returns the established sessions, by name."""
         pattern = r"^(node\S+) +BGP +\S+ +up +(\S+) +Established.*?Import withdraws: +(\d+)"
         found = re.findall(pattern, self.ask_router("show protocols all"), re.MULTILINE | re.DOTALL)
-        # BIRD converts the time anew for each query, so its last digits vary.
+        # BIRD recomputes the time for each query, so its last digits vary.
         return {name: Session(since[:-3], int(count)) for name, since, count in found}
 
     def seconds_until(self, address: str, nodes: Sequence[int]) -> float:

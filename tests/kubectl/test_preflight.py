@@ -353,6 +353,17 @@ def test_cilium_in_another_namespace_has_replaced_kube_proxy(user: Operator) -> 
 
 @needs_helm
 @pytest.mark.nightly
+def test_kube_proxy_in_another_namespace(user: Operator) -> None:
+    """The settings of kube-proxy are read from the namespace of its DaemonSet, as on OpenShift."""
+    user.create(node())
+    proxy = daemon_set("kube-proxy", config_map="proxy-config", args=["--config=/config/proxy.yaml"])
+    user.create(proxy, config_map("proxy-config", {"proxy.yaml": "mode: nftables\n"}), namespace="default")
+
+    assert "nftables" in user.preflight("services")[1]
+
+
+@needs_helm
+@pytest.mark.nightly
 def test_a_user_with_few_permissions(user: Operator) -> None:
     """The report lists what is forbidden, and an unreadable pod CIDR is not replaced by the default."""
     user.init("10.244.0.0/16")

@@ -335,6 +335,8 @@ K3S_ARGUMENTS = "k3s.io/node-args"
 """The annotation in which K3s lists the flags with which it runs on a Node."""
 HEALTH_PORT = 10256
 """The default port of kube-proxy's health endpoints."""
+OPENSHIFT_HEALTH_PORT = 10255
+"""That port on OpenShift. Elsewhere it can be the kubelet's read-only port, which has no `/livez`."""
 NO_STRICT_ARP = (
     "kube-proxy runs in IPVS mode without strictARP, so every node answers ARP for the addresses of "
     "Services, and connections break when a client switches nodes. Set ipvs.strictARP to true and "
@@ -574,6 +576,14 @@ class KubeProxy(NamedTuple):
     has_strict_arp: bool
 
 
+class _Workload(NamedTuple):
+    """A DaemonSet, or a static pod, whose name is empty."""
+
+    name: str
+    namespace: str
+    spec: Object
+
+
 class Cluster:
     """The facts about a cluster. Each is read on first use, and is empty if it cannot be determined."""
 
@@ -636,13 +646,16 @@ class Cluster:
         return any(selector <= node["metadata"].get("labels", {}).items() for node in self.nodes)
 
     @cached_property
-    def _workloads(self) -> list[tuple[str, Object]]:
-        """The names and pod specs of the DaemonSets, and of the static pods on one control plane node."""
+    def _workloads(self) -> list[_Workload]:
+        """The DaemonSets, and the static pods on one control plane node."""
         on_node = [f"--field-selector=spec.nodeName={node['metadata']['name']}" for node in self.nodes[:1]]
         return [
-            (item["metadata"]["name"], item["spec"]["template"]["spec"]) for item in self._daemon_sets
+            _Workload(
+                item["metadata"]["name"], item["metadata"]["namespace"], item["spec"]["template"]["spec"]
+            )
+            for item in self._daemon_sets
         ] + [
-            ("", pod["spec"])
+            _Workload("", pod["metadata"]["namespace"], pod["spec"])
             for pod in self.reader.items("pods", *on_node)
             if "kubernetes.io/config.mirror" in pod["metadata"].get("annotations", {})
         ]
@@ -654,14 +667,14 @@ class Cluster:
                 re.search(rf"\b{it}\b", f"{name} {container['name']} {container.get('image')}")
                 for it in words
             )
-            for name, spec in self._workloads
+            for name, _, spec in self._workloads
             for container in spec["containers"]
         )
 
-    def _containers(self, name: str) -> Iterator[tuple[Object, Object]]:
-        """Yields each system container of this name, with its pod spec."""
-        for _, spec in self._workloads:
-            yield from ((container, spec) for container in spec["containers"] if container["name"] == name)
+    def _containers(self, name: str) -> Iterator[tuple[Object, _Workload]]:
+        """Yields each system container of this name, with its workload."""
+        for workload in self._workloads:
+            yield from ((it, workload) for it in workload.spec["containers"] if it["name"] == name)
 
     def flag(self, container: str, name: str) -> str:
         """Returns the value of a flag of a system container."""
@@ -738,7 +751,7 @@ class Cluster:
         )
 
     def _read_proxy_flags(self) -> dict[str, str] | None:
-        for container, spec in self._containers("kube-proxy"):
+        for container, (_, namespace, spec) in self._containers("kube-proxy"):
             flags = container_flags(container)
             if "config" not in flags:
                 return flags
@@ -747,7 +760,7 @@ class Cluster:
                 volume["configMap"]["name"] for volume in spec.get("volumes", ()) if "configMap" in volume
             )
             for name in names:
-                if document := self.reader.config_map(name).get(file):
+                if document := self.reader.config_map(name, f"--namespace={namespace}").get(file):
                     return {flag: scalar_in(document, key) for flag, key in _PROXY_KEYS.items()}
         if self.distribution != "k3s" or is_true(self.server_flag("disable-kube-proxy")):
             return None

@@ -14,6 +14,8 @@ K3S_ARGUMENTS = "k3s.io/node-args"
 """The annotation in which K3s lists the flags with which it runs on a Node."""
 HEALTH_PORT = 10256
 """The default port of kube-proxy's health endpoints."""
+OPENSHIFT_HEALTH_PORT = 10255
+"""That port on OpenShift. Elsewhere it can be the kubelet's read-only port, which has no `/livez`."""
 NO_STRICT_ARP = (
     "kube-proxy runs in IPVS mode without strictARP, so every node answers ARP for the addresses of "
     "Services, and connections break when a client switches nodes. Set ipvs.strictARP to true and "

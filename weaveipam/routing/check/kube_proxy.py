@@ -14,7 +14,7 @@ import socket
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 
-from weaveipam.config.cluster_facts import HEALTH_PORT, how_to_configure_proxy
+from weaveipam.config.cluster_facts import HEALTH_PORT, OPENSHIFT_HEALTH_PORT, how_to_configure_proxy
 from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.wording import listed
 from weaveipam.routing.kernel.addresses import read_own_addresses
@@ -96,6 +96,12 @@ def is_running() -> bool:
     """Returns whether kube-proxy runs. Its empty chains may be left over after it was replaced."""
     with suppress(OSError), socket.create_connection(("127.0.0.1", HEALTH_PORT), timeout=0.5):
         return True
+    with (
+        suppress(OSError),
+        socket.create_connection(("127.0.0.1", OPENSHIFT_HEALTH_PORT), timeout=0.5) as connection,
+    ):
+        connection.sendall(b"GET /livez HTTP/1.0\r\n\r\n")
+        return connection.recv(4096).partition(b" ")[2][:3] in {b"200", b"503"}
     return False
 
 

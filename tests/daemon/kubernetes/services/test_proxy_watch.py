@@ -13,6 +13,7 @@ import pytest
 
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.fitness import CILIUM, KUBE_PROXY
+from weaveipam.daemon.kubernetes.services import proxy_watch
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.proxy_health import proxy_in_use
 from weaveipam.daemon.kubernetes.services.proxy_watch import ProxyWatch, check_health
@@ -46,6 +47,20 @@ async def test_responses(statuses: Mapping[str, object], response: str) -> None:
     """`/healthz` counts only without `/livez`, and another program's response does not count at all."""
     async with serving(statuses) as port:
         assert response == await check_health(port, PATIENCE_S)
+
+
+@pytest.mark.parametrize(
+    ("statuses", "response"),
+    [({"/livez": 200}, "healthy"), ({"/livez": 503}, "stuck"), ({"/healthz": 200}, "closed")],
+)
+async def test_the_port_of_openshift(
+    statuses: Mapping[str, object], response: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """kube-proxy is found on its other port, but a kubelet that listens there is not mistaken for it."""
+    async with serving({}) as default, serving(statuses) as moved:
+        monkeypatch.setattr(proxy_watch, "HEALTH_PORT", default)
+        monkeypatch.setattr(proxy_watch, "OPENSHIFT_HEALTH_PORT", moved)
+        assert response == await proxy_watch.check_proxy(default)
 
 
 async def test_no_response() -> None:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from weaveipam.config.cluster_facts import HEALTH_PORT
+from weaveipam.config.cluster_facts import HEALTH_PORT, OPENSHIFT_HEALTH_PORT
 from weaveipam.core.protocol.fitness import CILIUM, KUBE_PROXY
 from weaveipam.daemon.kubernetes.services.proxy_health import POLL_S, ProxyHealth, ProxyStatus, Response
 from weaveipam.system import files
@@ -68,7 +68,7 @@ class ProxyWatch:
         """Checks the proxies up to the one that has responded. Only `searches` includes the unknown ones."""
         for name, health in self.health.items():
             if searches or health.status.name:
-                health.note_response(await check_health(self._ports[name]), time.monotonic())
+                health.note_response(await check_proxy(self._ports[name]), time.monotonic())
                 await self.store()
             if health.status.has_responded:
                 return
@@ -87,6 +87,14 @@ class ProxyWatch:
                 self._stored[name] = memory
 
 
+async def check_proxy(port: int) -> Response:
+    """Checks the proxy whose default health port is `port`, also where a distribution has moved that port."""
+    response = await check_health(port)
+    if response == "closed" and port == HEALTH_PORT:
+        return await check_health(OPENSHIFT_HEALTH_PORT)
+    return response
+
+
 async def check_health(port: int, timeout_s: float = TIMEOUT_S) -> Response:
     """
     Asks a proxy on this host for its health.
@@ -97,7 +105,7 @@ async def check_health(port: int, timeout_s: float = TIMEOUT_S) -> Response:
     try:
         async with asyncio.timeout(timeout_s):
             status = await _get_status(port, "/livez")
-            if status == b"404":
+            if status == b"404" and port != OPENSHIFT_HEALTH_PORT:
                 status = await _get_status(port, "/healthz")
     except TimeoutError:
         return "hung"

@@ -222,6 +222,7 @@ class RecordClients:
             detail = response.detail if isinstance(response, Refusal) else ""
             result = RecordResult(world.now, client.key, addresses, frozenset(holders), is_healthy, detail)
             if isinstance(response, Allocated):
+                world.allocation_count += 1
                 result = replace(result, ttl_s=response.allocation.ttl_s)
             world.emit(result)
 

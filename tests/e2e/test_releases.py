@@ -1,4 +1,4 @@
-"""Compatibility with real daemons of the last two releases, and with the data that older ones leave."""
+"""Compatibility with real daemons of recent releases, and with the data that older ones leave."""
 
 from __future__ import annotations
 
@@ -34,6 +34,7 @@ from support.releases import (
     RELEASE_0_6,
     RELEASE_0_7,
     RELEASE_0_8,
+    RELEASE_0_9,
     check_out,
 )
 from weaveipam import AsyncClient, Client, IncompleteError
@@ -42,7 +43,7 @@ from weaveipam.daemon.storage.store import STORE_NAME, Store
 
 pytestmark = pytest.mark.slow
 
-NIGHTLY_0_8 = pytest.param(RELEASE_0_8, marks=pytest.mark.nightly)
+IN_BETWEEN = [pytest.param(commit, marks=pytest.mark.nightly) for commit in (RELEASE_0_9, RELEASE_0_8)]
 
 
 class Host(Daemon):
@@ -138,7 +139,7 @@ def sources_of(tmp_path_factory: pytest.TempPathFactory) -> SourcesOf:
     return cache(lambda commit: check_out(commit, directory / commit, "weaveipam", "ring", "cni"))
 
 
-@pytest.fixture(params=[PREVIOUS, NIGHTLY_0_8, pytest.param(RELEASE_0_7, marks=pytest.mark.nightly)])
+@pytest.fixture(params=[PREVIOUS, *IN_BETWEEN, pytest.param(RELEASE_0_7, marks=pytest.mark.nightly)])
 def previous(sources_of: SourcesOf, request: pytest.FixtureRequest) -> Path:
     """The sources of each earlier release that can share a cluster with this one."""
     return sources_of(request.param)
@@ -195,7 +196,7 @@ def identities(at: Host) -> set[tuple[str, str]]:
     return {(member["name"], member["incarnation"]) for member in at.ask("GET", "/v1/members")}
 
 
-@pytest.mark.parametrize("previous", [PREVIOUS, NIGHTLY_0_8, RELEASE_0_7], indirect=True)
+@pytest.mark.parametrize("previous", [PREVIOUS, *IN_BETWEEN, RELEASE_0_7], indirect=True)
 @pytest.mark.parametrize(("seeds", "old"), [("abc", "a"), ("abc", "bc"), ("a", "a"), ("a", "bc")])
 def test_a_cluster_is_shared_with_the_previous_release(
     make_hosts: MakeHosts, previous: Path, seeds: str, old: str
@@ -445,6 +446,7 @@ def test_a_name_that_0_2_has_received_is_whole_after_the_upgrade(
         RELEASE_0_6,
         RELEASE_0_7,
         RELEASE_0_8,
+        RELEASE_0_9,
         PREVIOUS,
     ],
 )

@@ -29,3 +29,6 @@ releaseSeries:
   - major: 0
     minor: 10
     contract: v1beta2
+  - major: 0
+    minor: 11
+    contract: v1beta2

@@ -27,8 +27,10 @@ RELEASE_0_7 = "b724d73a"
 """The commit of 0.7.0, the oldest release whose running daemons can share a cluster with this one."""
 RELEASE_0_8 = "8211c0cf"
 """The commit of 0.8.0."""
-PREVIOUS = "ad510ba8"
-"""The commit of the previous release, 0.9.0."""
+RELEASE_0_9 = "ad510ba8"
+"""The commit of 0.9.0."""
+PREVIOUS = "3c75d53a"
+"""The commit of the previous release, 0.10.0."""
 
 
 def check_out(commit: str, directory: Path, *paths: str) -> Path:

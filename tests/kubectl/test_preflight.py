@@ -359,7 +359,7 @@ def test_kube_proxy_in_another_namespace(user: Operator) -> None:
     proxy = daemon_set("kube-proxy", config_map="proxy-config", args=["--config=/config/proxy.yaml"])
     user.create(proxy, config_map("proxy-config", {"proxy.yaml": "mode: nftables\n"}), namespace="default")
 
-    assert "nftables" in user.preflight("services")[1]
+    assert "nftables" in user.preflight("services", 4)[1]
 
 
 @needs_helm

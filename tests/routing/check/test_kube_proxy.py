@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 import socket
 import subprocess
+import threading
 from ipaddress import ip_network
 from typing import Any
 
@@ -12,8 +13,8 @@ import pytest
 
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import Segments
-from weaveipam.config.cluster_facts import HEALTH_PORT
-from weaveipam.routing.check.kube_proxy import FlushWatch, kube_proxy_findings, pod_prefixes
+from weaveipam.config.cluster_facts import HEALTH_PORT, OPENSHIFT_HEALTH_PORT
+from weaveipam.routing.check.kube_proxy import FlushWatch, is_running, kube_proxy_findings, pod_prefixes
 from weaveipam.routing.kernel.proxy_rules import has_rules
 from weaveipam.routing.pods.owners import read
 
@@ -158,3 +159,18 @@ def test_flushed_rules_are_reported_while_kube_proxy_runs(segments: Segments) ->
             assert [] == kinds_after("ip link add cilium_host type veth")
 
     within(segments.add("a", 0, 1), flush)
+
+
+@pytest.mark.parametrize(("status", "is_proxy"), [(200, True), (503, True), (404, False)])
+def test_the_port_of_openshift(segments: Segments, status: int, *, is_proxy: bool) -> None:
+    """kube-proxy is found on its other port, but a kubelet that listens there is not mistaken for it."""
+    node = segments.add("a", 0, 1)
+
+    def respond() -> None:
+        with server.accept()[0] as connection:
+            connection.recv(4096)
+            connection.sendall(f"HTTP/1.0 {status} Text\r\n\r\n".encode())
+
+    with within(node, lambda: socket.create_server(("127.0.0.1", OPENSHIFT_HEALTH_PORT))) as server:
+        threading.Thread(target=respond, daemon=True).start()
+        assert is_proxy == within(node, is_running)

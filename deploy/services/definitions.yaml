@@ -94,7 +94,7 @@ spec:
                       description: Whether the range with the fewest Services is used first.
                 remote: &remote
                   type: object
-                  description: BGP mode, in which all nodes have each address for a BGP daemon to advertise.
+                  description: All nodes have each address, for your own BGP daemon to advertise.
                   properties:
                     v4pool: *range
                     v6pool: *range

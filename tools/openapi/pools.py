@@ -34,9 +34,9 @@ _REQUEST_SCHEMAS: Mapping[Type, Schema] = {
 
 def _description(docs: Docs) -> str:
     """Returns a setting's description as plain sentences, without Markdown links and in JSON terms."""
-    text = docs.get("manual", docs["explain"]) + (
-        f". Default: {docs['default']}" if "default" in docs else ""
-    )
+    text = one_line(docs.get("manual", docs["explain"]))
+    if "default" in docs:
+        text = f"{text.removesuffix('.')}. Default: {docs['default']}"
     text = re.sub(r"\[([^]]*)\]\([^)]*\)", r"\1", one_line(text)).replace("table", "object")
     return text[0].upper() + text[1:].replace("a object", "an object").removesuffix(".") + "."
 

@@ -25,7 +25,7 @@ from weaveipam.client.internal_client import InternalClient
 from weaveipam.client.responses import PoolChanges
 from weaveipam.client.results import Allocation, Pool, plain
 from weaveipam.config.pool_definition import PoolDefinition, RangeDefinition
-from weaveipam.config.pool_printer import with_real_mode
+from weaveipam.config.pool_printer import for_any_daemon, from_any_daemon
 from weaveipam.config.ranges import RANGE_SETTING_KEYS
 from weaveipam.controller.address_set import AddressSet, address_set, union_of
 from weaveipam.controller.log import Log
@@ -246,7 +246,8 @@ class PoolCache:
             wait_s = (
                 self._removal_timeout_s(name) if usable_in(before) - usable_in(table) else CONSENSUS_TIMEOUT_S
             )
-            self._cache_write_result(name, await self._daemon.replace_pool(name, table, wait=wait_s))
+            pool = await self._daemon.replace_pool(name, for_any_daemon(table), wait=wait_s)
+            self._cache_write_result(name, pool)
             return
         await self.create(table)
 
@@ -254,9 +255,8 @@ class PoolCache:
         """Creates a pool and its network. The daemon rejects this if a different pool has the same name."""
         if table["network"] != DEFAULT_NETWORK:
             await self._daemon.create_network(table["network"], wait=CONSENSUS_TIMEOUT_S)
-        self._cache_write_result(
-            table["name"], await self._daemon.create_pool(wait=CONSENSUS_TIMEOUT_S, **table)
-        )
+        pool = await self._daemon.create_pool(wait=CONSENSUS_TIMEOUT_S, **for_any_daemon(table))
+        self._cache_write_result(table["name"], pool)
 
     async def patch(self, name: str, change: Document) -> None:
         """Changes only the given settings of a pool, so that concurrent changes to others are preserved."""
@@ -287,7 +287,7 @@ class PoolCache:
 
     def _store(self, name: str, table: PoolDefinition | None) -> bool:
         """Stores a table, or removes it if `table` is None. Returns whether anything changed."""
-        table = table and with_real_mode(table)
+        table = table and from_any_daemon(table)
         if table == self.tables.get(name):
             return False
         self.kept.forget(name)

@@ -25,6 +25,8 @@ from simulations.testbeds.waiting import async_wait_until
 from support.daemon_clients import Counting
 from support.loopback import own_place
 from support.manager import ManagerRun, managing
+from support.releases import PREVIOUS, check_out, daemon_of
+from weaveipam import __version__
 from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.controller.manager import RETRY_S, Manager
 from weaveipam.controller.pool_cache import PoolCache
@@ -207,6 +209,25 @@ async def test_an_upgrade_applies_manual_to_a_service_pool(
         await cluster.until(
             "lan", lambda item: "manual" not in item["spec"] and not condition_of(item, "Manual")
         )
+
+
+async def test_manual_is_applied_through_a_daemon_of_the_previous_release(
+    api_server: ApiServer, daemon: Daemon, tmp_path: Path
+) -> None:
+    """A controller that is upgraded before its daemon keeps `manual`, in a new pool and in an edited one."""
+    with daemon_of(check_out(PREVIOUS, tmp_path / "previous", "weaveipam", "ring", "cni"), daemon):
+        assert __version__ != daemon.ask("GET", "/v1/status")["version"]
+        daemon.ask("POST", "/v1/pools", {"name": "old", "ranges": ["10.77.0.0/24"], "services": "layer2"})
+        async with controlled(api_server.kubeconfig, daemon, tmp_path / "kubeconfig") as cluster:
+            await cluster.until_reason("old", "Ready")
+            await cluster.client.patch(POOLS, "old", {"spec": {"manual": True}})
+            pool = new("new", ranges=["10.78.0.0/24"], services="layer2", manual=True)
+            await cluster.client.create(POOLS, {"kind": POOLS.name, **pool})
+            for name in ("old", "new"):
+                await cluster.until(name, lambda item: condition_of(item, "Manual"))
+
+    assert cluster.definition("old")["manual"]
+    assert cluster.definition("new")["manual"]
 
 
 async def test_a_pool_with_an_ignored_gateway_gets_a_warning(

@@ -6,6 +6,7 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -44,6 +45,22 @@ def check_out(commit: str, directory: Path, *paths: str) -> Path:
     directory.mkdir()
     subprocess.run(["tar", "--extract", "--directory", directory], input=done.stdout, check=True)
     return directory
+
+
+@contextmanager
+def daemon_of(sources: Path, daemon: Daemon) -> Iterator[None]:
+    """Restarts a daemon with the sources of an earlier release, and in the end with this release again."""
+    launch = daemon.launch
+    daemon.terminate()
+    with patch.object(
+        daemon, "launch", lambda command, log: launch(["env", "-C", str(sources), *command], log)
+    ):
+        daemon.start()
+    daemon.wait_ready()
+    yield
+    daemon.terminate()
+    daemon.start()
+    daemon.wait_ready()
 
 
 @contextmanager

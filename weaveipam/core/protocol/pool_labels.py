@@ -34,6 +34,8 @@ If `true`, and `SERVICES_LABEL` is `none`, the pool's mode is `bgp`.
 
 COMPAT(0.10.0, stored): that release assigns the addresses of such a pool, but does not announce them.
 """
+MANUAL_LABEL = "weaveipam.io/manual"
+"""The label that stores `Pool.manual` of a Service pool."""
 MASQUERADE_LABEL = "weaveipam.io/masquerade"
 """The label that stores `Pool.masquerade`."""
 _DIGITS_PER_LABEL = 62
@@ -119,7 +121,7 @@ _FORMATS: Mapping[str, _Format] = {
     "announcer_interfaces": _words("weaveipam.io/announcer-interfaces"),
 }
 """The format of each field that is stored in labels. A new setting needs only a row here."""
-_SERVICE_FORMATS = {**_FORMATS, "manual": _switch("weaveipam.io/manual")}
+_SERVICE_FORMATS = {**_FORMATS, "manual": _switch(MANUAL_LABEL)}
 """
 The formats for a Service pool.
 

@@ -26,6 +26,7 @@ PARTS := seeds tests vm arm64 fresh defects coverage
 KUBERNETES_VERSION := 1.34.3
 HELM_VERSION := 4.2.0
 ACTIONLINT_VERSION := 1.7.12
+COREDNS_VERSION := 1.8.4
 KUBERNETES := .cache/kubernetes-$(KUBERNETES_VERSION)
 TOOLS := $(KUBERNETES)/helm-$(HELM_VERSION)-actionlint-$(ACTIONLINT_VERSION)
 export KUBEBUILDER_ASSETS ?= $(CURDIR)/$(KUBERNETES)/bin
@@ -113,7 +114,7 @@ coverage: $(VENV)/dev $(VENV)/installed ## report the lines and branches that no
 	exit $$status
 
 kubernetes: $(KUBERNETES)/bin/containerd $(TOOLS) ## install Kubernetes, containerd, dockerd, Helm
-kubernetes: $(KUBERNETES)/bin/runc-testing/runc
+kubernetes: $(KUBERNETES)/bin/runc-testing/runc $(KUBERNETES)/bin/coredns
 
 netbox: $(NETBOX)/installed $(VENV)/installed ## install NetBox for its nightly tests
 	@echo "Starting NetBox. The first start migrates its database, which takes about ten minutes."
@@ -331,6 +332,12 @@ $(TOOLS): $(KUBERNETES)/installed
 	echo "Installing Helm $(HELM_VERSION) and actionlint $(ACTIONLINT_VERSION) into $(KUBERNETES)"
 	micromamba install $(from_conda_forge) kubernetes-helm=$(HELM_VERSION) actionlint=$(ACTIONLINT_VERSION)
 	touch $@
+
+# If conda-forge has no build for this machine, the tests that need cluster DNS are skipped.
+$(KUBERNETES)/bin/coredns: | $(TOOLS)
+	@$(need_micromamba)
+	echo "Installing CoreDNS $(COREDNS_VERSION) into $(KUBERNETES)"
+	micromamba install $(from_conda_forge) coredns=$(COREDNS_VERSION) || true
 
 # If this fails, it prints the reason, and test nodes fall back to the host's containerd.
 $(KUBERNETES)/bin/containerd: | $(KUBERNETES)/installed $(VENV)/installed

@@ -187,7 +187,7 @@ class Cluster:
     def _start_agents(self, node: Node) -> None:
         node.start_kubelet()
         if self.layout.variant.has_proxy:
-            node.start_proxy()
+            node.start_proxy(self.layout.variant.pod_cidrs)
 
     def wait_registered(self, numbers: Iterable[int], timeout_s: float = 60.0) -> None:
         """

@@ -25,6 +25,8 @@ class Pod(NamedTuple):
     node: str
     address: str
     is_ready: bool
+    other_addresses: tuple[str, ...] = ()
+    """The address of the second IP family, in a dual-stack cluster."""
 
 
 class Run(NamedTuple):
@@ -97,7 +99,7 @@ def duplicate_allocations(allocated: Mapping[str, Iterable[str]]) -> list[str]:
 
 def leaked_addresses(pods: Iterable[Pod], nodes: Mapping[str, NodeView]) -> list[str]:
     """Reports allocated addresses that no pod on the node has. A terminating pod still has its address."""
-    held = {(pod.node, pod.address) for pod in pods}
+    held = {(pod.node, address) for pod in pods for address in (pod.address, *pod.other_addresses)}
     return [
         f"{address} is allocated on {name} to {key}, and no pod there has it"
         for name, view in nodes.items()

@@ -21,6 +21,7 @@ CONTROL_ADDRESS_6 = IPv6Address("2001:db8::1")
 API_PORT = 6443
 SERVICE_RANGE = "10.96.0.0/16"
 SERVICE_RANGE_6 = "fd00:96::/112"
+DNS_ADDRESS = "10.96.0.10"
 NODES_MAX = 200
 _FIRST_NODE = IPv4Address("192.0.2.10")
 _FIRST_NODE_6 = IPv6Address("2001:db8::10")
@@ -38,6 +39,10 @@ class Variant(NamedTuple):
     """Whether the nodes run kube-proxy."""
     has_own_root: bool = False
     """Whether each node has its own root directory, so that it cannot write to the machine's files."""
+    has_dns: bool = False
+    """Whether pods use the name server at `DNS_ADDRESS`, which the test must start."""
+    pod_cidrs: str = ""
+    """The `clusterCIDR` of kube-proxy, if it has one."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,7 +18,13 @@ from pathlib import Path
 
 from simulations.testbeds.kubernetes import cgroups, nodefiles
 from simulations.testbeds.kubernetes.certificates import Authority
-from simulations.testbeds.kubernetes.layout import Layout, node_address, node_address_6, node_name
+from simulations.testbeds.kubernetes.layout import (
+    DNS_ADDRESS,
+    Layout,
+    node_address,
+    node_address_6,
+    node_name,
+)
 from simulations.testbeds.kubernetes.network import Network
 from simulations.testbeds.kubernetes.node_namespaces import CLONE_NEWPID, in_network, in_node
 from simulations.testbeds.kubernetes.processes import Records, spawn
@@ -112,6 +118,7 @@ class Node:
         if not self._layout.kubeconfig(user).exists():
             Authority(self._layout).create_user(user, f"/O=system:nodes/CN=system:node:{user}")
         ipv6_suffix = f",{node_address_6(self.number)}" if self._layout.variant.is_dual_stack else ""
+        dns = [f"--cluster-dns={DNS_ADDRESS}", "--cluster-domain=cluster.local"]
         self.launch(
             KUBELET,
             str(self._programs / KUBELET),
@@ -120,6 +127,7 @@ class Node:
             f"--container-runtime-endpoint=unix://{runtime_socket}",
             f"--hostname-override={self.name}",
             f"--node-ip={self.address}{ipv6_suffix}",
+            *(dns if self._layout.variant.has_dns else []),
             "--v=2",
         )
 

@@ -58,6 +58,7 @@ def pods(cluster: Cluster) -> list[Pod]:
             item["spec"]["nodeName"],
             item["status"]["podIP"],
             is_true(item, "Ready") and "deletionTimestamp" not in item["metadata"],
+            tuple(entry["ip"] for entry in item["status"].get("podIPs", ())[1:]),
         )
         for item in objects(cluster, "pods")
         if item["status"].get("podIP") and not item["spec"].get("hostNetwork")

@@ -16,10 +16,13 @@ import pytest
 import yaml
 
 from simulations.testbeds.kubernetes import checks, disruption_check, observe, probes, workload
+from simulations.testbeds.kubernetes.layout import Variant
 from simulations.testbeds.kubernetes.node import Node
 from simulations.testbeds.kubernetes.node_namespaces import in_network
+from simulations.testbeds.kubernetes.programs import program
 from simulations.testbeds.waiting import wait_until
 from support.chart import needs_helm
+from support.cluster_dns import needs_coredns, start_cluster_dns
 from support.kubernetes_page import (
     CHOSEN,
     WEAVEIPAM,
@@ -30,7 +33,7 @@ from support.kubernetes_page import (
     sections,
     user_of_new_cluster,
 )
-from support.load_balancer import POOL, holders
+from support.load_balancer import holders
 from support.releases import PREVIOUS, check_out
 from weaveipam import __version__
 
@@ -57,6 +60,35 @@ kind: WeaveReservation
 metadata: {name: printers}
 spec: {addresses: [10.60.0.8/29]}
 """
+API_NAME = "kubernetes.default.svc.cluster.local"
+PUBLIC_DNS = "192.0.2.210"
+POOLS = f"""
+apiVersion: weaveipam.io/v1
+kind: WeavePool
+metadata: {{name: lan}}
+spec:
+  ranges: [192.0.2.200-192.0.2.203]
+  services: layer2
+  manual: true
+  announcerSelector: kubernetes.io/os=linux
+  announcerInterfaces: [eth0]
+---
+apiVersion: weaveipam.io/v1
+kind: WeavePool
+metadata: {{name: system}}
+spec:
+  ranges: [{PUBLIC_DNS}]
+  services: layer2
+  namespaceSelector: kubernetes.io/metadata.name=kube-system
+  restricted: true
+  fastFailover: true
+---
+apiVersion: weaveipam.io/v1
+kind: WeavePool
+metadata: {{name: routed}}
+spec: {{ranges: [10.61.0.0/16], manual: true, masquerade: false}}
+"""
+"""Pools with the settings that are stored as labels. None may serve an ordinary Service automatically."""
 _SAVE_IMAGE = """
 import pathlib, sys
 from simulations.testbeds.kubernetes.image import Image
@@ -69,6 +101,13 @@ Image().save(pathlib.Path(sys.argv[1]))
 def user(tmp_path: Path) -> Iterator[User]:
     """A user of three nodes, which have the image of these sources only under the name in the page."""
     with user_of_new_cluster("helm", 3, tmp_path) as user:
+        yield user
+
+
+@pytest.fixture
+def user_with_dns(tmp_path: Path) -> Iterator[User]:
+    """The same user, whose pods expect a name server."""
+    with user_of_new_cluster("helm", 3, tmp_path, variant=Variant(has_dns=True)) as user:
         yield user
 
 
@@ -333,8 +372,64 @@ def drain_and_uncordon(user: User, node: Node) -> None:
     user.run(f"kubectl uncordon {node.name}")
 
 
-def test_a_connection_outlasts_an_upgrade_and_a_rollback(user: User) -> None:
-    """A `layer2` address keeps its node and its connection, also while nodes of both releases are drained."""
+def install_previous_with_pools(user: User) -> None:
+    """Installs the previous release with Services, and creates all pools and the reservation."""
+    load_previous_release(user)
+    install = "helm install weaveipam deploy/helm/weaveipam -n kube-system --set services.enabled=true"
+    user.run(f"cd previous; {install}; {ROLLOUT}")
+    create_objects(user)
+    user.apply(POOLS)
+
+
+def expose_cluster_dns(user: User) -> None:
+    """Starts name servers on the first and the last node, which also serve `PUBLIC_DNS`."""
+    user.run("kubectl cordon node-2")
+    start_cluster_dns(user)
+    user.run("kubectl uncordon node-2")
+    user.run("kubectl -n kube-system expose service kube-dns --name=public-dns --type=LoadBalancer")
+    wait_until(partial(is_resolved_outside, user), timeout_s=300)
+
+
+def is_resolved_outside(user: User) -> bool:
+    """Whether a client outside the cluster gets the address of a Service from `PUBLIC_DNS`."""
+    command = [program("busybox"), "nslookup", "-type=a", API_NAME, PUBLIC_DNS]
+    look_up = partial(subprocess.run, command, capture_output=True, text=True, check=False)
+    return "10.96.0.1" in in_network(user.cluster.network.control, look_up).stdout.split()
+
+
+def check_names(user: User) -> None:
+    """A pod and a client outside the cluster each resolve a name at their first attempt."""
+    assert "10.96.0.1" in user.run(f"kubectl exec echo -- nslookup -type=a {API_NAME}").split()
+    assert is_resolved_outside(user)
+
+
+def fail_over_cluster_dns(user: User) -> None:
+    """Names are resolved again while the node that announced `PUBLIC_DNS` is off."""
+    (lost,) = holders(user.cluster, user.nodes, PUBLIC_DNS)
+    lost.halt()
+    wait_until(partial(is_resolved_outside, user), timeout_s=120)
+    user.repeat(f"kubectl exec echo -- nslookup -type=a {API_NAME}")
+    user.cluster.resume(lost)
+    assert [] == checks.wait_healthy(user.cluster, WORKLOAD_PODS)
+    user.run("kubectl -n kube-system rollout status deployment/coredns --timeout=5m")
+
+
+def check_pool_rules(user: User) -> None:
+    """All pools are ready, and an ordinary Service gets no address from them."""
+    user.run("kubectl wait --for=condition=Ready weavepools --all --timeout=4m")
+    user.run("kubectl expose pod echo --name=plain --type=LoadBalancer --port=7")
+    user.repeat("kubectl events --for service/plain --types=Warning | grep Warning")
+    assert "<pending>" in user.run("kubectl get service plain; kubectl delete service plain")
+
+
+@needs_coredns
+def test_a_connection_outlasts_an_upgrade_and_a_rollback(user_with_dns: User) -> None:
+    """
+    A `layer2` address keeps its node and its connection, also while nodes of both releases are drained.
+
+    Names are resolved throughout, and after a failover.
+    """
+    user = user_with_dns
     upgrade, rollback = sections()["Upgrade"]
     addresses = [f"192.0.2.{number}" for number in range(200, 204)]
     pod = workload.idle_pod("echo", "node-2")
@@ -360,12 +455,12 @@ def test_a_connection_outlasts_an_upgrade_and_a_rollback(user: User) -> None:
             assert b"x" == connection.recv(1)
             found = holders(user.cluster, user.nodes, connection.getpeername()[0])
             assert ["node-2"] == [node.name for node in found]
+        check_names(user)
 
-    load_previous_release(user)
-    install = "helm install weaveipam deploy/helm/weaveipam -n kube-system --set services.enabled=true"
-    user.run(f"cd previous; {install}; {ROLLOUT}")
-    workload.apply(user.cluster, [pod, {**POOL, "spec": {"ranges": addresses, "services": "layer2"}}])
+    install_previous_with_pools(user)
+    workload.apply(user.cluster, [pod])
     workload.start(user.cluster, WORKLOAD_PODS)
+    expose_cluster_dns(user)
 
     with stack:
         add_connection()
@@ -380,7 +475,10 @@ def test_a_connection_outlasts_an_upgrade_and_a_rollback(user: User) -> None:
         set_update_strategy(user, "RollingUpdate")
         user.run(ROLLOUT)
         assert 3 == count_upgraded(user)
+        check_pool_rules(user)
         add_connection()
+        check_connections()
+        fail_over_cluster_dns(user)
         user.repeat(f"{WEAVEIPAM} check --all")
         check_connections()
 

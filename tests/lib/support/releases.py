@@ -6,7 +6,6 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from unittest.mock import patch
 
 import pytest
 
@@ -52,9 +51,10 @@ def daemon_of(sources: Path, daemon: Daemon) -> Iterator[None]:
     """Restarts a daemon with the sources of an earlier release, and in the end with this release again."""
     launch = daemon.launch
     daemon.terminate()
-    with patch.object(
-        daemon, "launch", lambda command, log: launch(["env", "-C", str(sources), *command], log)
-    ):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(
+            daemon, "launch", lambda command, log: launch(["env", "-C", str(sources), *command], log)
+        )
         daemon.start()
     daemon.wait_ready()
     yield

@@ -73,6 +73,11 @@ def why_missing() -> str:
     return "" if has_packages else "apt-get install bird2 frr frr-pythontools"
 
 
+def pod_command(files: Path, node: str) -> list[str]:
+    """Returns the command that runs the containers of a node's FRR-K8s pod from the supplied `files`."""
+    return ["unshare", "--mount", "sh", "-c", _POD, "pod", str(files), node, frr.DEFAULT_NAMESPACE]
+
+
 async def prepare(client: Client, nodes: Iterable[str]) -> None:
     """Creates the namespace of FRR-K8s, and labels the Nodes as their kubelets would."""
     for name in nodes:
@@ -99,8 +104,7 @@ class FrrK8s:
         self._start_webhook()
         self._start_router()
         for node in cluster.daemons:
-            command = ["unshare", "--mount", "sh", "-c", _POD, "pod", str(files), node, frr.DEFAULT_NAMESPACE]
-            self.run(f"frr-k8s-{node}", command, node)
+            self.run(f"frr-k8s-{node}", pod_command(files, node), node)
 
     def run(self, name: str, command: Sequence[str], host: str | None = None) -> subprocess.Popen[bytes]:
         """Starts a program as a cluster administrator, on a host of the cluster or outside it."""

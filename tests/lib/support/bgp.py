@@ -21,12 +21,17 @@ POOL = {"name": "routed", "ranges": ["198.51.100.0/24", "2001:db8:1::/112"], "se
 V4, V6 = "198.51.100.7", "2001:db8:1::7"
 
 
+def guide_example() -> dict[str, Object]:
+    """The objects of the guide's example, by kind."""
+    (text,) = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/services/frr-k8s.md").read_text(), re.DOTALL)
+    return {item["kind"]: item for item in yaml.safe_load_all(textwrap.dedent(text))}
+
+
 def guide_objects() -> dict[str, Object]:
     """The guide's example by kind, with the client of an `AnnouncingCluster` as the router, and with IPv6."""
-    (text,) = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/services/frr-k8s.md").read_text(), re.DOTALL)
-    text = textwrap.dedent(text).replace("192.0.2.1", "172.30.0.100")
-    objects = {item["kind"]: item for item in yaml.safe_load_all(text)}
+    objects = guide_example()
     (router,) = objects["FRRConfiguration"]["spec"]["bgp"]["routers"]
+    router["neighbors"][0]["address"] = "172.30.0.100"
     prefixes = ["2001:db8:1::/112"]
     router["prefixes"] += prefixes
     second = {"address": "fd30::100", "toAdvertise": {"allowed": {"prefixes": prefixes}}}

@@ -22,7 +22,7 @@ import pytest
 from cni.framing import HEAD, Call, encode_request
 from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.cluster import plan_cluster
-from simulations.testbeds.hosts.processes import WEAVEIPAM, Daemon, HttpError, Process
+from simulations.testbeds.hosts.processes import HttpError
 from simulations.testbeds.hosts.relay import Relay
 from support.releases import (
     LATE_0_1,
@@ -35,6 +35,7 @@ from support.releases import (
     RELEASE_0_7,
     RELEASE_0_8,
     RELEASE_0_9,
+    AnyRelease,
     check_out,
 )
 from weaveipam import AsyncClient, Client, IncompleteError
@@ -46,22 +47,8 @@ pytestmark = pytest.mark.slow
 IN_BETWEEN = [pytest.param(commit, marks=pytest.mark.nightly) for commit in (RELEASE_0_9, RELEASE_0_8)]
 
 
-class Host(Daemon):
-    """A daemon that can run any release."""
-
-    sources: Path | None = None
-    """Those of an earlier release."""
-
-    def launch(self, command: Sequence[str], log: Path) -> Process:
-        """Starts the program in the directory of its sources, where Python looks first."""
-        assert tuple(command[: len(WEAVEIPAM)]) == WEAVEIPAM
-        return super().launch(["env", "-C", str(self.sources), *command] if self.sources else command, log)
-
-    def run(self, sources: Path | None) -> None:
-        """Stops the daemon if it runs, and starts that of these sources."""
-        assert self.pid is None or self.terminate() == 0
-        self.sources = sources
-        self.start()
+class Host(AnyRelease):
+    """A daemon that can run any release, and its clients."""
 
     def allocate(self, key: str, **more: object) -> str:
         """The address that a key gets."""

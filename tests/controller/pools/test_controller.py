@@ -25,7 +25,7 @@ from simulations.testbeds.waiting import async_wait_until
 from support.daemon_clients import Counting
 from support.loopback import own_place
 from support.manager import ManagerRun, managing
-from support.releases import PREVIOUS, check_out, daemon_of
+from support.releases import PREVIOUS, AnyRelease, check_out
 from weaveipam import __version__
 from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.controller.manager import RETRY_S, Manager
@@ -56,11 +56,11 @@ def _collected() -> Iterator[None]:
 
 
 @pytest.fixture
-def daemon(tmp_path: Path) -> Iterator[Daemon]:
+def daemon(tmp_path: Path) -> Iterator[AnyRelease]:
     """A cluster of one daemon with two pools."""
     place = own_place()
     pools = ("pods=10.32.0.0/16,fd00:32::/64", "Blue_Pool=10.33.0.0/24")
-    made = Daemon(DaemonPlan(name="n1", directory=tmp_path / "n1", place=place, join=(), pools=pools))
+    made = AnyRelease(DaemonPlan(name="n1", directory=tmp_path / "n1", place=place, join=(), pools=pools))
     made.start()
     made.wait_ready()
     yield made
@@ -212,20 +212,23 @@ async def test_an_upgrade_applies_manual_to_a_service_pool(
 
 
 async def test_manual_is_applied_through_a_daemon_of_the_previous_release(
-    api_server: ApiServer, daemon: Daemon, tmp_path: Path
+    api_server: ApiServer, daemon: AnyRelease, tmp_path: Path
 ) -> None:
     """A controller that is upgraded before its daemon keeps `manual`, in a new pool and in an edited one."""
-    with daemon_of(check_out(PREVIOUS, tmp_path / "previous", "weaveipam", "ring", "cni"), daemon):
-        assert __version__ != daemon.ask("GET", "/v1/status")["version"]
-        daemon.ask("POST", "/v1/pools", {"name": "old", "ranges": ["10.77.0.0/24"], "services": "layer2"})
-        async with controlled(api_server.kubeconfig, daemon, tmp_path / "kubeconfig") as cluster:
-            await cluster.until_reason("old", "Ready")
-            await cluster.client.patch(POOLS, "old", {"spec": {"manual": True}})
-            pool = new("new", ranges=["10.78.0.0/24"], services="layer2", manual=True)
-            await cluster.client.create(POOLS, {"kind": POOLS.name, **pool})
-            for name in ("old", "new"):
-                await cluster.until(name, lambda item: condition_of(item, "Manual"))
+    daemon.run(check_out(PREVIOUS, tmp_path / "previous", "weaveipam", "ring", "cni"))
+    daemon.wait_ready()
+    assert __version__ != daemon.ask("GET", "/v1/status")["version"]
+    daemon.ask("POST", "/v1/pools", {"name": "old", "ranges": ["10.77.0.0/24"], "services": "layer2"})
+    async with controlled(api_server.kubeconfig, daemon, tmp_path / "kubeconfig") as cluster:
+        await cluster.until_reason("old", "Ready")
+        await cluster.client.patch(POOLS, "old", {"spec": {"manual": True}})
+        pool = new("new", ranges=["10.78.0.0/24"], services="layer2", manual=True)
+        await cluster.client.create(POOLS, {"kind": POOLS.name, **pool})
+        for name in ("old", "new"):
+            await cluster.until(name, lambda item: condition_of(item, "Manual"))
 
+    daemon.run(None)
+    daemon.wait_ready()
     assert cluster.definition("old")["manual"]
     assert cluster.definition("new")["manual"]
 

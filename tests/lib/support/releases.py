@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
-from simulations.testbeds.hosts.processes import WEAVEIPAM, Daemon
+from simulations.testbeds.hosts.processes import WEAVEIPAM, Daemon, Process
 
 LATE_0_1 = "94d593c8"
 """The commit of late 0.1.0."""
@@ -46,21 +46,22 @@ def check_out(commit: str, directory: Path, *paths: str) -> Path:
     return directory
 
 
-@contextmanager
-def daemon_of(sources: Path, daemon: Daemon) -> Iterator[None]:
-    """Restarts a daemon with the sources of an earlier release, and in the end with this release again."""
-    launch = daemon.launch
-    daemon.terminate()
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(
-            daemon, "launch", lambda command, log: launch(["env", "-C", str(sources), *command], log)
-        )
-        daemon.start()
-    daemon.wait_ready()
-    yield
-    daemon.terminate()
-    daemon.start()
-    daemon.wait_ready()
+class AnyRelease(Daemon):
+    """A daemon that can run any release."""
+
+    sources: Path | None = None
+    """Those of an earlier release."""
+
+    def launch(self, command: Sequence[str], log: Path) -> Process:
+        """Starts the program in the directory of its sources, where Python looks first."""
+        assert tuple(command[: len(WEAVEIPAM)]) == WEAVEIPAM
+        return super().launch(["env", "-C", str(self.sources), *command] if self.sources else command, log)
+
+    def run(self, sources: Path | None) -> None:
+        """Stops the daemon if it runs, and starts that of these sources."""
+        assert self.pid is None or self.terminate() == 0
+        self.sources = sources
+        self.start()
 
 
 @contextmanager

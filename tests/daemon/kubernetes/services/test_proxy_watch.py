@@ -13,10 +13,9 @@ import pytest
 
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.fitness import CILIUM, KUBE_PROXY
-from weaveipam.daemon.kubernetes.services import proxy_watch
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.proxy_health import proxy_in_use
-from weaveipam.daemon.kubernetes.services.proxy_watch import ProxyWatch, check_health
+from weaveipam.daemon.kubernetes.services.proxy_watch import ProxyWatch, check_health, check_proxy
 
 
 @asynccontextmanager
@@ -53,14 +52,10 @@ async def test_responses(statuses: Mapping[str, object], response: str) -> None:
     ("statuses", "response"),
     [({"/livez": 200}, "healthy"), ({"/livez": 503}, "stuck"), ({"/healthz": 200}, "closed")],
 )
-async def test_the_port_of_openshift(
-    statuses: Mapping[str, object], response: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_the_port_of_openshift(statuses: Mapping[str, object], response: str) -> None:
     """kube-proxy is found on its other port, but a kubelet that listens there is not mistaken for it."""
     async with serving({}) as default, serving(statuses) as moved:
-        monkeypatch.setattr(proxy_watch, "HEALTH_PORT", default)
-        monkeypatch.setattr(proxy_watch, "OPENSHIFT_HEALTH_PORT", moved)
-        assert response == await proxy_watch.check_proxy(default)
+        assert response == await check_proxy(default, moved)
 
 
 async def test_no_response() -> None:

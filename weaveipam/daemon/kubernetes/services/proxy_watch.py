@@ -19,6 +19,8 @@ PORTS: Mapping[str, int] = {KUBE_PROXY: HEALTH_PORT, CILIUM: 9879}
 """The health port of each proxy. Cilium comes last, because it can also run beside kube-proxy."""
 TIMEOUT_S = 2.0
 """Seconds to wait for the response to a health check."""
+_MOVED_PORTS = {HEALTH_PORT: OPENSHIFT_HEALTH_PORT}
+"""The ports to which distributions move a default health port."""
 _SEARCH_ROUNDS = 5
 """A port that has never responded is checked once in this many rounds."""
 _REQUEST = "GET {} HTTP/1.0\r\nrequire-k8s-connectivity: false\r\n\r\n"
@@ -68,7 +70,8 @@ class ProxyWatch:
         """Checks the proxies up to the one that has responded. Only `searches` includes the unknown ones."""
         for name, health in self.health.items():
             if searches or health.status.name:
-                health.note_response(await check_proxy(self._ports[name]), time.monotonic())
+                port = self._ports[name]
+                health.note_response(await check_proxy(port, _MOVED_PORTS.get(port)), time.monotonic())
                 await self.store()
             if health.status.has_responded:
                 return
@@ -87,15 +90,15 @@ class ProxyWatch:
                 self._stored[name] = memory
 
 
-async def check_proxy(port: int) -> Response:
-    """Checks the proxy whose default health port is `port`, also where a distribution has moved that port."""
+async def check_proxy(port: int, moved_port: int | None) -> Response:
+    """Checks a proxy on its default port, and then on `moved_port`, where `/healthz` may be a kubelet's."""
     response = await check_health(port)
-    if response == "closed" and port == HEALTH_PORT:
-        return await check_health(OPENSHIFT_HEALTH_PORT)
+    if response == "closed" and moved_port:
+        return await check_health(moved_port, tries_healthz=False)
     return response
 
 
-async def check_health(port: int, timeout_s: float = TIMEOUT_S) -> Response:
+async def check_health(port: int, timeout_s: float = TIMEOUT_S, *, tries_healthz: bool = True) -> Response:
     """
     Asks a proxy on this host for its health.
 
@@ -105,7 +108,7 @@ async def check_health(port: int, timeout_s: float = TIMEOUT_S) -> Response:
     try:
         async with asyncio.timeout(timeout_s):
             status = await _get_status(port, "/livez")
-            if status == b"404" and port != OPENSHIFT_HEALTH_PORT:
+            if status == b"404" and tries_healthz:
                 status = await _get_status(port, "/healthz")
     except TimeoutError:
         return "hung"

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import fcntl
+import socket
+import struct
+from array import array
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
 from pathlib import Path
 
+from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.routed_cluster import RoutedCluster, RoutesProcess
 from support.situations.base import (
     DUAL,
@@ -66,7 +71,21 @@ _NAT = """table ip translation {
 _OWN_ADDRESS = "--node-address 172.30.1.1"
 
 
+def _complete_checksums() -> None:
+    """
+    Does `ethtool -K eth0 tx off`, so that packets leave with their checksums, as they do on a wire.
+
+    A veth passes the inner checksum of a tunnelled packet on unfinished, and NAT then corrupts the outer one.
+    """
+    siocethtool, set_tx_checksum = 0x8946, 0x17
+    command = array("I", [set_tx_checksum, 0])
+    with socket.socket() as handle:
+        fcntl.ioctl(handle, siocethtool, struct.pack("16sP16x", b"eth0", command.buffer_info()[0]))
+
+
 def _hide(cluster: RoutedCluster) -> None:
+    for host in cluster.daemons:
+        within(cluster.namespace(host), _complete_checksums)
     run(cluster, "router", f"nft -f {_file(cluster, 'a', 'nat', _NAT)}")
     daemon = cluster.daemons["c"]
     daemon.plan = replace(daemon.plan, place=daemon.plan.place._replace(advertise="172.30.9.1:6783"))

@@ -54,20 +54,9 @@ than absolute times. For the cost of gossip in large clusters, see [Scale](scale
 It needs root, an idle machine and about two hours. `make bench ARGS="--only podnet"` measures one part.
 
 The parts are not always measured together, so compare absolute times only between tables from the same
-[machine](#machines). The published comparisons used Flannel v0.28.9, and OpenShift's fork of MetalLB from
-May 2026.
+[machine](#machines). The published comparisons used Flannel v0.28.9 and MetalLB v0.16.1.
 """,
     headlines={
-        "At one pod per second, setting up a pod's interface, address and routes takes {}."
-        " The standard plugins take {} as long on an empty node, and {} with 250 pods.": (
-            Cell(_POD_NETWORK, "ADD, weaveipam", 0),
-            *(Cell(_POD_NETWORK, "ADD, standard plugins beside ours", pods) for pods in (0, 250)),
-        ),
-        "In a tight loop, allocating only the address (CNI ADD) takes {}. host-local takes {} as long with no"
-        " addresses in use, {} with 1,000, and {} with 10,000.": (
-            Cell(_ONE_CALLER, "ADD, weaveipam", 0),
-            *(Cell(_ONE_CALLER, "host-local takes as long as", in_use) for in_use in (0, 1_000, 10_000)),
-        ),
         "With 32 concurrent callers, weaveipam has {} the throughput of host-local.": (
             Cell("Many callers", "as many ADDs as host-local", 32),
         ),
@@ -165,6 +154,14 @@ May 2026.
                 "A new Service, with 500 existing, CPU time of all nodes",
                 *("An idle node, memory", "An idle node, CPU"),
                 *("The controller, memory", "Its standby, memory", "Idle API reads per minute"),
+            ),
+        ),
+        Excerpt(
+            title="BGP compared with MetalLB",
+            rows=_rows(
+                "BGP beside MetalLB",
+                *("A new Service, until all its routes", "A moved endpoint, until only its new route"),
+                *("500 Services at once", "500 Services at once, writes of FRRConfigurations"),
             ),
         ),
         Excerpt(

@@ -85,7 +85,7 @@ BENCHMARKS: Mapping[str, Benchmark] = {
     "balancing": Benchmark("LoadBalancer address assignment", services.measure),
     "failover": Benchmark("LoadBalancer failover", failover.measure, is_published=True),
     "metallb": Benchmark("Beside MetalLB", beside_metallb.measure, is_published=True),
-    "bgp": Benchmark("BGP beside MetalLB", bgp.measure),
+    "bgp": Benchmark("BGP beside MetalLB", bgp.measure, is_published=True),
     "watching": Benchmark("API server load", api_load.measure, is_published=True),
     "api-writes": Benchmark("Writes to the API server", api_writes.measure, is_published=True),
     "large-clusters": Benchmark("Large clusters", large_clusters.measure, is_published=True),

@@ -79,7 +79,7 @@ def running_frr_k8s(user: User) -> Iterator[None]:
         node.launch("frr-k8s", "env", f"KUBECONFIG={kubeconfig}", *frr_k8s.pod_command(files, node.name))
     sessions = (f"protocol bgp from node {{ neighbor {node.address} as 64512; }}\n" for node in user.nodes)
     config.write_text(_ROUTER + "".join(sessions))
-    command = [program("bird"), "-f", "-c", config, "-s", user.checkout / "router.ctl"]
+    command = [program("bird"), "-f", "-c", str(config), "-s", str(user.checkout / "router.ctl")]
     with in_network(user.cluster.network.control, lambda: subprocess.Popen(command)) as router:
         try:
             yield

@@ -38,7 +38,7 @@ class Results(NamedTuple):
 def run_suite(user: User, binaries: Path, client: Path, selection: Selection) -> Results:
     """Runs tests from the network namespace `client`. Their log and report stay in the user's directory."""
     report = user.checkout / "e2e.json"
-    command = [
+    command: list[Path | str] = [
         binaries / "ginkgo",
         f"--procs={_PROCESSES}",
         "--timeout=2h",

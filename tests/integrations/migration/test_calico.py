@@ -203,6 +203,12 @@ def test_an_unknown_value_is_a_fault(spec: Object) -> None:
     assert ((), [next(iter(spec))]) == (found.pools, [fault.detail.split()[0] for fault in found.faults])
 
 
+def test_a_pool_without_a_name_is_a_fault() -> None:
+    """A pool without a name is a fault, and does not get an invented name."""
+    found = read_calico([calico_pool("main", "10.244.0.0/16") | {"metadata": {}}])
+    assert ((), ["metadata.name is missing"]) == (found.pools, [fault.detail for fault in found.faults])
+
+
 @pytest.mark.parametrize(
     ("item", "why"),
     [

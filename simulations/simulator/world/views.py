@@ -138,8 +138,7 @@ def count_free_addresses(machine: Machine, request: Allocate) -> int | None:
     requested = [pool for pool in response.pools if pool.pool.name in want.pools]
     if any(_has_unreliable_counter(pool_use.pool) for pool_use in requested):
         return None
-    free = sum(pool_use.free for pool_use in requested if not pool_use.pool.disabled)
-    return max(0, free - len(request.gateways.named))  # a gateway may be one of the free addresses
+    return sum(pool_use.free for pool_use in requested if not pool_use.pool.disabled)
 
 
 def _has_unreliable_counter(pool: Pool) -> bool:

@@ -16,7 +16,7 @@ from ipaddress import IPv4Address
 from itertools import count
 from random import Random
 
-from ring.address import Range
+from ring.address import Family, Range
 from ring.ring import Peer
 from simulations.simulator.facts import (
     Abandoned,
@@ -171,9 +171,10 @@ class World:
         self._reported_electors: dict[str, object] = {}
         # The time of the latest release of each range of addresses.
         self._released_at: dict[tuple[RingId, Range], float] = {}
-        self.gossip = GossipSettings.preset(layout.preset)
-        if layout.probe_interval_s:
-            self.gossip = replace(self.gossip, probe_interval_s=layout.probe_interval_s)
+        # For each machine, the gateways that its clients have specified.
+        self._gateways: dict[str, set[tuple[Family, int]]] = {}
+        gossip = GossipSettings.preset(layout.preset)
+        self.gossip = replace(gossip, probe_interval_s=layout.probe_interval_s or gossip.probe_interval_s)
         self.allocation = AllocationSettings.preset(layout.preset)
         self.has_small_pages = Random(f"{seed}/pages").random() < SMALL_PAGES_CHANCE
         """Whether name records travel in tiny pages, so that a few records already need several pages."""
@@ -323,7 +324,11 @@ class World:
     def _measure(self, machine: Machine, request: Request) -> int | None:
         if not isinstance(request, Allocate) or len(self.machines) > FULL_CHECKS_MAX:
             return None
-        return count_free_addresses(machine, request)
+        # A gateway counts as free until it is reserved, which can be long after the request that named it.
+        gateways = self._gateways.setdefault(machine.name, set())
+        gateways.update(request.gateways.named)
+        free = count_free_addresses(machine, request)
+        return free and max(0, free - len(gateways))
 
     # Clients
 

@@ -12,6 +12,9 @@ boot. No running daemon now knows of the decision.
 
 The daemons must not end up with different configurations. They all have a long `sync_wait`, which is the time
 for which a restarted daemon waits for its peers, as the manual requires for restoring snapshots.
+
+The elector must forget only votes. If it has allocated or transferred anything since the snapshot, it is not
+restored, because it would use those addresses again, and no running daemon could stop it.
 """
 
 from __future__ import annotations
@@ -19,12 +22,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from random import Random
 
+from ring.address import Range, subtract
 from simulations.simulator.faults.host_faults import FaultState
 from simulations.simulator.faults.pool_changes import new_pool
 from simulations.simulator.world.machine import Machine
-from simulations.simulator.world.views import is_ready, progress_of
+from simulations.simulator.world.views import is_ready, owned_by, progress_of
 from weaveipam.core.protocol.requests import Response
 from weaveipam.core.protocol.requests.pools import PoolChanged
+from weaveipam.core.protocol.values import RingId
 
 QUIET_S = 1.5
 """Seconds without new clients before the snapshot, so that peers learn of all the elector's allocations."""
@@ -66,6 +71,17 @@ class _Restore:
         self._rng = rng
         self._snapshot = state.snapshot(elector)
         self._identity = elector.identity
+        self._owned = self._owned_ranges()
+
+    def _owned_ranges(self) -> dict[RingId, list[Range]]:
+        """Returns the addresses and names that the elector owns, or nothing while it is not serving."""
+        runs = owned_by(self._elector, self._world.rings) if self._elector.running else None
+        return {ring: [run.range for run in owned] for ring, owned in (runs or {}).items()}
+
+    def _may_have_transferred(self) -> bool:
+        """Returns whether the elector may no longer own something that it owns in the snapshot."""
+        now = self._owned_ranges()
+        return any(subtract(ranges, now.get(ring, ())) for ring, ranges in self._owned.items())
 
     def begin(self) -> bool:
         """
@@ -111,6 +127,7 @@ class _Restore:
             and not state.is_over
             and not is_spared
             and not elector.has_uncounted_allocation
+            and not self._may_have_transferred()
         ):
             self._power_off([machine for machine in informed if machine.name not in state.gone])
             state.observer.mark("disk", f"{elector.name} is restored from a snapshot", [elector.name])

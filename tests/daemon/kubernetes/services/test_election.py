@@ -195,6 +195,18 @@ def test_remote_addresses(endpoints: str, *, is_local: bool, here: bool) -> None
 
 
 @pytest.mark.parametrize(
+    ("mode", "why"), [("remote", "all nodes have it"), ("bgp", "all nodes advertise it")]
+)
+def test_a_local_sharer_without_endpoints_is_not_the_reason(mode: str, why: str) -> None:
+    """Such a Service does not restrict the nodes of a shared address, so the explanation ignores it too."""
+    entry = REMOTE._replace(mode=mode)
+
+    found = choice(service("", entry, is_local=True), service("b", entry))
+
+    assert (True, why) == (found.here, found.why)
+
+
+@pytest.mark.parametrize(
     ("address", "subnet", "mode"),
     [("fd00::9", "", "local"), ("192.0.2.1", "", "remote"), ("10.9.0.9", "10.9.0.0/24", "local")],
 )

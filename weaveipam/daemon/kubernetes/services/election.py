@@ -181,7 +181,7 @@ class NodeElection:
         if choice.mode in ROUTED_MODES:
             if self._me in self.presence.faults:
                 return None
-            if choice.mode == "bgp" and any(service.is_local for service in services):
+            if choice.mode == "bgp" and required_nodes(services) is not None:
                 return (self._me, *endpoints)  # the choice names these nodes
             if choice.here:
                 return (self._me,)
@@ -635,7 +635,7 @@ def _combined_ports(services: Sequence[AnnouncedService]) -> list[str] | None:
 
 
 def _explain_remote(rule: Rule, nodes: Collection[str], services: Sequence[AnnouncedService]) -> str:
-    is_local = any(service.is_local for service in services)
+    is_local = required_nodes(services) is not None
     if rule.mode == "bgp" and is_local:
         return f"the nodes with a ready endpoint advertise it: {listed(sorted(nodes))}"
     which = "nodes with a ready endpoint" if is_local else "all nodes"

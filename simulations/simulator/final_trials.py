@@ -114,6 +114,7 @@ def use_new_pool(stage: SimulatedStage, rng: Random) -> None:
     world = stage.world
     if len(world.running()) < len(ZONES):
         return
+    stage.run(BUSY_S)  # let the cluster's pending requests finish, because the pause would make them late
     first, paused_machine = rng.sample(world.running(), 2)
     waiting = [True]
 

@@ -271,7 +271,8 @@ class Machine:
         self._make_node(identity, records, effect.keyring)
         for request_id in [number for number, pending in self._pending.items() if pending.is_submitted]:
             self._timeline.after(0.0, self._pending.pop(request_id).callback, None)
-        self.on_ownership(self)
+        # A new node adds the effects of its start to its first input, which must therefore not be a `show`.
+        self._timeline.after(0.0, self.on_ownership, self)
 
     def kill(self, reason: str = "killed") -> None:
         """Kills the daemon, like `kill -9`. Does nothing if the daemon is not running."""

@@ -10,7 +10,7 @@ import yaml
 
 from simulations.bench import large_clusters
 from simulations.bench.bench import Bench
-from simulations.bench.published import BENCHMARKS_PAGE
+from simulations.bench.published import BENCHMARKS_PAGE, INTERNAL_PAGE
 from simulations.testbeds.apiserver import PROGRAMS, find_programs
 
 ROOT = Path(__file__).parents[3]
@@ -31,7 +31,8 @@ def test_real_nodes_follow_the_mock_members(
 
     values = {(table.title, row.text): row.values[0] for table in tables for row in table.rows}
     titles = {table.title for table in tables}
-    published = {key for excerpt in BENCHMARKS_PAGE.excerpts for key in excerpt.rows if key[0] in titles}
+    excerpts = (*BENCHMARKS_PAGE.excerpts, *INTERNAL_PAGE.excerpts)
+    published = {key for excerpt in excerpts for key in excerpt.rows if key[0] in titles}
     assert {tuple(table.columns) for table in tables} == {("30 nodes, 60 Services",)}
     assert {title for title, _ in published} == titles
     assert published <= values.keys()

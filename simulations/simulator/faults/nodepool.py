@@ -13,6 +13,7 @@ from simulations.simulator.facts import RemovalRequested, Removed
 from simulations.simulator.faults.host_faults import FaultState
 from simulations.simulator.world.clock import WALL_EPOCH_S
 from simulations.simulator.world.machine import Machine, RequestResult
+from simulations.simulator.world.views import progress_of
 from weaveipam.controller.nodes.removal import (
     Bindings,
     DecisionInfo,
@@ -23,7 +24,8 @@ from weaveipam.controller.nodes.removal import (
 )
 from weaveipam.controller.nodes.survivors import survivors_of
 from weaveipam.core.forming.new_identity import INCARNATION_RANDOM_BITS
-from weaveipam.core.protocol.requests import Request
+from weaveipam.core.protocol.refusals import Cause
+from weaveipam.core.protocol.requests import Refusal, Request
 from weaveipam.core.protocol.requests.membership import DecisionProgress, RemovePeers, ReplaceElectors
 from weaveipam.core.protocol.requests.status import GetMembers, MemberList
 
@@ -96,13 +98,15 @@ class NodePool:
             self._leader, self._removal_planner = leader.name, RemovalPlanner(grace_s=GRACE_S)
         members = members_of(leader)
         self._record_removals({member.name for member in members if member.is_removed})
+        progress = progress_of(leader)
+        absent = [] if progress is None else [*map(str, progress.absent)]
         plan = self._removal_planner.plan(
             members,
             tuple(self._nodes.values()),
             self._bindings,
             self._world.now,
             (WALL_EPOCH_S + self._world.now) * INCARNATION_RATE,
-            DecisionInfo(awaited=self._awaited),
+            DecisionInfo(absent=absent, awaited=self._awaited),
         )
         self._bindings = plan.bindings
         self._execute_plan(leader, plan, members)
@@ -126,10 +130,10 @@ class NodePool:
     def _execute_plan(self, leader: Machine, plan: RemovalPlan, members: Collection[MemberInfo]) -> None:
         if plan.leaving:
             self._ask(leader, ReplaceElectors(plan.leaving))
-        if plan.remove:
-            survivors = survivors_of(plan, members, tuple(self._nodes.values()), plan.remove)
+        if names := tuple(it for it in plan.remove if it not in self._removal_planner.rejected):
+            survivors = survivors_of(plan, members, tuple(self._nodes.values()), names)
             named = survivors.names if self._needs_survivors and survivors.is_complete else None
-            self._ask(leader, RemovePeers(plan.remove, survivors=named))
+            self._ask(leader, RemovePeers(names, survivors=named))
 
     def _ask(self, leader: Machine, request: Request) -> None:
         if leader.running:
@@ -137,7 +141,9 @@ class NodePool:
 
     def _handle_result(self, result: RequestResult | None) -> None:
         progress = None if result is None else result.response
-        if isinstance(progress, DecisionProgress):
+        if isinstance(progress, Refusal) and progress.cause is Cause.UNKNOWN_MEMBER:
+            self._removal_planner.rejected.add(progress.subject)
+        elif isinstance(progress, DecisionProgress):
             self._needs_survivors = progress.needs_survivors or (self._needs_survivors and bool(self.pending))
             self._awaited = {
                 str(peer): [*map(str, reclaim.awaited)]

@@ -38,7 +38,7 @@ class Cluster:
         self.members = {name: member(name) for name in names}
         self.bindings: dict[str, str] = {}
         self.awaited: dict[str, list[str]] = {}
-        self.unknown: list[str] = []
+        self.absent: list[str] = []
         self.now = 0.0
         self.planner = RemovalPlanner(outside=outside)
         self.check()
@@ -52,7 +52,7 @@ class Cluster:
             self.bindings,
             self.now,
             LONG_AFTER_S,
-            DecisionInfo(unknown=self.unknown, awaited=self.awaited),
+            DecisionInfo(absent=self.absent, awaited=self.awaited),
         )
         self.bindings = dict(plan.bindings)
         return plan
@@ -363,14 +363,26 @@ def test_an_unknown_identity_shortens_no_grace_period() -> None:
     """Its removal never completes, so every later Node would lose its grace period."""
     cluster = Cluster("abcdef")
     del cluster.nodes["e"]
-    cluster.dies("e")
-    cluster.unknown = [member("e").identity]
+    cluster.planner.rejected.add(cluster.members.pop("e").identity)
     cluster.removed(3 * GRACE_S)
     del cluster.nodes["f"]
     cluster.dies("f")
 
     assert ["e"] == cluster.removed(GRACE_S - 1)
     assert ["e", "f"] == cluster.removed(1)
+
+
+def test_a_rejected_identity_is_tried_again_once_the_daemon_knows_it() -> None:
+    """A new daemon learns of it from a ballot, and the addresses of other removals then wait for it."""
+    cluster = Cluster()
+    del cluster.nodes["d"]
+    identity = cluster.members.pop("d").identity
+    cluster.planner.rejected.add(identity)
+    assert (["d"], {identity}) == (cluster.removed(), cluster.planner.rejected)
+
+    cluster.absent = [identity]
+
+    assert (["d"], set()) == (cluster.removed(0), cluster.planner.rejected)
 
 
 def test_the_taint_also_helps_on_a_node_that_registered_again() -> None:

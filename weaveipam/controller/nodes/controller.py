@@ -88,8 +88,6 @@ class NodeController:
         self._checked_at = 0.0
         self._responded_at = self._clock.now()
         """When the daemon last responded as a member, or its cluster last appeared to have ended."""
-        self._unknown: set[str] = set()
-        """Identities whose removal the local daemon rejected as unknown. This leader does not retry them."""
         self._informer = controller.informer(ALL_NODES, optional=True)
         self._check_soon = controller.every(
             CHECK_S, self._check_or_resign, at_start=True, pause_s=FAST_CHECK_S
@@ -169,7 +167,7 @@ class NodeController:
             await self._daemon.replace_electors(plan.leaving)
         # The daemon reports an identity as `fenced` once its removal is in progress.
         pods = await self._find_old_pods(set(plan.earlier).difference(identities(progress["fenced"])))
-        names = sorted({*plan.remove, *plan.earlier}.difference(pods, self._unknown))
+        names = sorted({*plan.remove, *plan.earlier}.difference(pods, self._planner.rejected))
         survivors = (
             await self._find_survivors(plan, members, nodes, progress, names, no_binding) if names else None
         )
@@ -234,7 +232,7 @@ class NodeController:
         awaited: dict[str, Collection[str]] = {}
         for reclaim in progress.get("reclaims", ()):
             awaited |= dict.fromkeys(identities(reclaim["closed"]), identities(reclaim["awaited"]))
-        decisions = DecisionInfo(absent=absent, electors=electors, unknown=self._unknown, awaited=awaited)
+        decisions = DecisionInfo(absent=absent, electors=electors, awaited=awaited)
         return self._planner.plan(members, nodes, bound, now, wall_s, decisions)
 
     async def _find_survivors(
@@ -289,7 +287,7 @@ class NodeController:
             return await self._daemon.remove_members(names, survivor_names)
         except RefusedError as error:
             if error.cause == Cause.UNKNOWN_MEMBER:
-                self._unknown.add(error.subject)
+                self._planner.rejected.add(error.subject)
             raise
 
 

@@ -111,8 +111,6 @@ class DecisionInfo:
     """The unreachable identities. The membership view can lack some, because it has one for each name."""
     electors: Collection[str] = ()
     """The identities of the electors (voting members)."""
-    unknown: Collection[str] = ()
-    """The identities that the daemon does not know, so that their removal stays overdue."""
     awaited: Mapping[str, Collection[str]] = field(default_factory=dict)
     """
     For each identity whose removal is decided, the identities that its addresses wait for.
@@ -164,11 +162,18 @@ class RemovalPlan:
 
 @dataclass(slots=True)
 class RemovalPlanner:
-    """Plans removals. Between plans, it remembers only the grace periods and the announced deletions."""
+    """Plans removals. Between plans, it remembers grace periods, announced deletions and rejections."""
 
     grace_s: float = GRACE_S
     outside: Sequence[str] = ()
     """Glob patterns for the names of daemons on hosts outside this Kubernetes cluster."""
+    rejected: set[str] = field(default_factory=set)
+    """
+    The identities whose removal the local daemon has rejected as unknown. The caller adds and skips them.
+
+    A daemon that has just joined can learn of them later, and other removals may then wait for them, so an
+    identity stays only until the daemon lists it.
+    """
     _gone_since: dict[str, float] = field(default_factory=dict)
     """The start of the grace period for each unreachable identity whose Node is gone."""
     _replaced_since: dict[str, float] = field(default_factory=dict)
@@ -203,6 +208,7 @@ class RemovalPlanner:
             decisions: What the local daemon reports about decisions, if it was asked.
         """
         decisions = decisions or DecisionInfo()
+        self.rejected.difference_update(decisions.absent, (member.identity for member in members))
         by_uid = {node.uid: node for node in nodes}
         inside = [member for member in members if not self._is_outside(member.name)]
         reachable = {member.identity for member in inside if member.is_reachable}
@@ -294,7 +300,7 @@ class RemovalPlanner:
         grace periods would not help it.
         """
         staying = set(unreachable).difference(removable)
-        known = set(removable).difference(decisions.unknown)
+        known = set(removable).difference(self.rejected)
         unblocked = (it for it in known if staying.isdisjoint(decisions.awaited.get(it, unreachable)))
         longest_s = now - min((self._gone_since[identity] for identity in unblocked), default=now)
         required_s = 0.0 if longest_s >= 2 * self.grace_s else self.grace_s

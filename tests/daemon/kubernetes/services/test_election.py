@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Mapping
 from ipaddress import ip_address, ip_interface, ip_network
-from typing import Any
+from typing import Any, Literal
 
 import pytest
 
@@ -197,7 +197,7 @@ def test_remote_addresses(endpoints: str, *, is_local: bool, here: bool) -> None
 @pytest.mark.parametrize(
     ("mode", "why"), [("remote", "all nodes have it"), ("bgp", "all nodes advertise it")]
 )
-def test_a_local_sharer_without_endpoints_is_not_the_reason(mode: str, why: str) -> None:
+def test_a_local_sharer_without_endpoints_is_not_the_reason(mode: Literal["remote", "bgp"], why: str) -> None:
     """Such a Service does not restrict the nodes of a shared address, so the explanation ignores it too."""
     entry = REMOTE._replace(mode=mode)
 

@@ -5,15 +5,16 @@ from __future__ import annotations
 import io
 import math
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from ipaddress import ip_network
 from pathlib import Path
 
 import pytest
+from pyroute2.netlink.rtnl import RTM_GETADDR
 
 from simulations.testbeds.hosts.place import within
 from weaveipam.core.protocol.reports import Level
-from weaveipam.routing.kernel.netlink import Netlink
+from weaveipam.routing.kernel.netlink import Netlink, Request
 from weaveipam.routing.kernel.routes import Route
 from weaveipam.routing.model import Address
 from weaveipam.routing.pods.pod_routes import (
@@ -142,6 +143,23 @@ def test_a_deleted_pod_is_reported(node: Node, history: str) -> None:
     if history == "restarted":
         node.events.consume(())
         node.restart()
+    node.reconcile(PAUSE_S)
+
+    assert set(map(str, node.departed)) == set(BOTH)
+
+
+def test_a_pod_that_is_deleted_during_a_reconciliation_is_reported(node: Node) -> None:
+    """Its routes have already been read, and the kernel sends no notification for the IPv4 one."""
+
+    class Interrupted(Netlink):
+        def read(self, request: Request, keep: Callable[[bytes], bool] = bool) -> list[bytes]:
+            if request[0] == RTM_GETADDR:
+                node.ip("link del veth1")
+            return super().read(request, keep)
+
+    node.reconcile()
+    with within(node.namespace, Interrupted) as netlink:
+        within(node.namespace, lambda: node.pods.reconcile(netlink, 0.0))
     node.reconcile(PAUSE_S)
 
     assert set(map(str, node.departed)) == set(BOTH)

@@ -93,7 +93,9 @@ class PodRoutes:
         try:
             present = read_parts(netlink)
             self._observed = self._merge_parts(before, [*self._notified_routes, *present])
-            self._report_departures(before, {*self._observed, *present})
+            # A pod that was deleted just after the reading is no longer observed, so report it now.
+            remaining = (part for part in present if part not in before or pod_device(part.device))
+            self._report_departures(before, {*self._observed, *remaining})
             self._notified_routes, self.due_at = [], math.inf
             if self._observed != before:
                 _store(self._path, self._observed)

@@ -272,3 +272,16 @@ def test_no_free_block_is_found(place: Path, words: str, said: str) -> None:
     run(place, "pool", "create", "racks", "--range", "10.61.0.0/24", "--kind", "aggregate")
     status, _, told = run(place, "pool", "create", "none", *words.split())
     assert (1, True) == (status, said in told), told
+
+
+def test_a_full_pool_has_one_remedy(place: Path) -> None:
+    """`pool-full` advises the command for a pool that a command has created, and the command cures it."""
+    run(place, "pool", "create", "small", "--range", "10.9.0.1-10.9.0.2", "--manual")
+    for key in "ab":
+        assert run(place, "allocate", "--key", key, "--pool", "small")[0] == 0
+
+    (problem,) = run(place, "check", "--all")[1]
+
+    assert problem["steps"] == ["Add a range: `weaveipam pool change small --add-range CIDR`."]
+    run(place, "pool", "change", "small", "--add-range", "10.9.0.3-10.9.0.4")
+    assert run(place, "check", "--all")[1] == []

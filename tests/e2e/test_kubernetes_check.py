@@ -109,7 +109,7 @@ def full_pool(stage: Stage) -> None:
     """Checks that a Service that waits for a full pool is part of the finding about that pool."""
     stage.run("kubectl create service loadbalancer late --tcp=80")
     stage.expect("service-pending", words="pool lan has no free IPv4 address", everywhere=False)
-    stage.expect("pool-full", words="default/late")
+    assert stage.expect("pool-full", words="default/late")["pool-full"].endswith("of the WeavePool lan.")
     stage.run("weaveipam pool change lan --range=198.51.100.1-198.51.100.9")
     stage.expect()
 

@@ -10,7 +10,7 @@ responses of earlier releases. A *silent* member is one that did not respond.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
@@ -79,6 +79,7 @@ def combine(
     local_name: str,
     pools: Iterable[responses.ClusterPool] = (),
     managed: Collection[str] = (),
+    remedies: Mapping[str, str] | None = None,
 ) -> list[ClusterProblem]:
     """
     Returns the problems of the whole cluster.
@@ -89,6 +90,7 @@ def combine(
         pools: The cluster-wide usage of the pools, as `/v1/cluster/pools` shows it. Those with free addresses
             may be omitted.
         managed: The names of the pools from which the controller assigns addresses to Services or machines.
+        remedies: How to add addresses to each pool, by name.
     """
     if check.get("restarting"):
         check = _without_restarts(check)
@@ -101,7 +103,7 @@ def combine(
     problems += silent_problems(check["unanswered"], problems)
     problems += _merge_reports(check["members"])
     problems += _differences(check["members"])
-    problems += [*_full_pools(pools, managed, problems)]
+    problems += [*_full_pools(pools, managed, remedies or {}, problems)]
     # A daemon that is not ready explains only its own rejections, and has already omitted those.
     return without_symptoms(problems, (problem for problem in problems if problem.kind != NOT_READY))
 
@@ -247,7 +249,10 @@ def _compare(
 
 
 def _full_pools(
-    pools: Iterable[responses.ClusterPool], managed: Collection[str], others: Sequence[ClusterProblem]
+    pools: Iterable[responses.ClusterPool],
+    managed: Collection[str],
+    remedies: Mapping[str, str],
+    others: Sequence[ClusterProblem],
 ) -> Iterator[ClusterProblem]:
     """
     Yields a problem for each pool that has no free address, with the Services in `others` that wait for it.
@@ -267,17 +272,12 @@ def _full_pools(
         if (name in managed or pool["size"] == 1) and not (services or pool["unreachable"]):
             continue
         cause = f"Pool {name} has no free IPv{pool['family']} address: {pool['used']} in use"
-        remedy = (
-            "Add a range to the pool's definition in your Helm values, configuration file or WeavePool. If "
-            f"it has none there, run `weaveipam pool change {name} --add-range CIDR`. For pods on "
-            "Kubernetes, kube-proxy's clusterCIDR must contain the new range first. For a Multus network, "
-            "widen the range in its NAD."
-        )
+        remedy = remedies.get(name, "Add a range to the pool's definition.")
         if pool["unreachable"]:
             cause += f", and {pool['unreachable']} belong to unreachable members"
         # The controller knows all addresses of Services, so it reports exhaustion only if none is free.
         if pool["unreachable"] and not services:
-            remedy = "Add a range to the pool or, if those members have free addresses, bring them back."
+            remedy = f"If they have free addresses, bring them back. Otherwise, grow the pool. {remedy}"
         if services:
             cause += f". These Services are waiting for an address: {short_names(services)}"
         nodes = tuple(node["name"] for node in pool["nodes"])

@@ -35,3 +35,7 @@ class ClusterChecks:
         It considers the members whose state has changed within a grace period, and the given ones.
         """
         return ()
+
+    async def read_configured_pools(self) -> Collection[str] | None:
+        """Returns the names of the pools in the daemons' ConfigMap, or None if they are unknown."""
+        return None

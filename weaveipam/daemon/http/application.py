@@ -57,6 +57,7 @@ from weaveipam.daemon.http.operations import OPERATIONS, Handler, routes_of
 from weaveipam.daemon.http.pledges import routes as pledge_routes
 from weaveipam.daemon.http.pods import routes as pod_routes
 from weaveipam.daemon.http.pool_guard import enforce_scope
+from weaveipam.daemon.http.pool_origins import RELOADER
 from weaveipam.daemon.http.pools import routes as pool_routes
 from weaveipam.daemon.http.release import routes as release_routes
 from weaveipam.daemon.http.replies import (
@@ -144,6 +145,7 @@ def application(
         client_max_size=BODY_BYTES_MAX,
     )
     api[FINDINGS] = Findings()
+    api[RELOADER] = reloader
     api.add_routes(_common_routes(ask, metrics))
     if login is not None:
         api.add_routes(page_routes(login))

@@ -55,6 +55,7 @@ from weaveipam.daemon.http.documents import (
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.history import find_gaps, parse_logged_address, why_empty
 from weaveipam.daemon.http.operations import routes_of
+from weaveipam.daemon.http.pool_origins import find_origins
 from weaveipam.daemon.http.replies import (
     NodeRefusalError,
     as_json,
@@ -268,7 +269,9 @@ class _Handlers:
         full = await self._pools_without_free_addresses(replies)
         listed = await expect_response(self.ask, GetPools(tuple({pool["name"] for pool in full})), PoolList)
         managed = {it.pool.name for it in listed.pools if it.pool.holds_services or it.pool.holds_machines}
-        problems = combine(document, me.name, full, managed)
+        origins = await find_origins(request.app, [it.pool for it in listed.pools])
+        remedies = {name: origin.how_to_grow for name, origin in origins.items()}
+        problems = combine(document, me.name, full, managed, remedies)
         return as_json({**document, "problems": [problem.document() for problem in problems]})
 
     async def _pools_without_free_addresses(self, replies: MemberResponses) -> list[responses.ClusterPool]:

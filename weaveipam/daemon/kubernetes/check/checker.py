@@ -9,6 +9,7 @@ independent of the cluster's size.
 from __future__ import annotations
 
 import asyncio
+import json
 import math
 import time
 from collections.abc import Callable, Collection, Sequence
@@ -30,7 +31,8 @@ from weaveipam.daemon.kubernetes.services.outages import AnnouncementState
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.daemon.tasks import start_task
 from weaveipam.errors import ConfigError
-from weaveipam.kube.client import NODES, ApiError, Client
+from weaveipam.kube.client import CONFIG_MAPS, NODES, ApiError, Client
+from weaveipam.kube.discovery import APPLIED_POOLS
 
 REPORTERS = 2
 """
@@ -59,6 +61,8 @@ WAIT_S = 5.0
 """Seconds for which the web UI waits for a scan if the cached result is too old."""
 RESTARTING_TIMEOUT_S = 2.0
 """The timeout for finding the members that are restarting, in seconds."""
+POOLS_TIMEOUT_S = 0.5
+"""The timeout for reading the configured pools, in seconds. It is short, because there is a fallback."""
 
 
 class Checker(ClusterChecks):
@@ -124,6 +128,14 @@ class Checker(ClusterChecks):
                     names |= await read_restarting(self._client, member_list.members, suspects)
                     names |= await read_departing(self._client, member_list.members)
         return names
+
+    async def read_configured_pools(self) -> Collection[str] | None:
+        """Returns the names of the pools that the controller has applied from the ConfigMap, or None."""
+        with suppress(ApiError, ConfigError, TimeoutError, KeyError, ValueError):
+            async with asyncio.timeout(POOLS_TIMEOUT_S):
+                state = await self._client.get(CONFIG_MAPS, APPLIED_POOLS, self._client.access.namespace)
+            return [*json.loads(state["data"]["applied"])]
+        return None
 
     async def audit(self, read: ReadAllocations) -> Sequence[ClusterProblem]:
         """Runs an address audit."""

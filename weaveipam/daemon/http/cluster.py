@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
@@ -21,7 +21,7 @@ from weaveipam.client import responses
 from weaveipam.client.cluster_problems import ClusterProblem, combine, problem_document, restart_suspects
 from weaveipam.core.protocol.keys import workload_name
 from weaveipam.core.protocol.requests import Ask, Refusal
-from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, LookupResult, Released
+from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, LookupResult
 from weaveipam.core.protocol.requests.history import CONTAINER_LABEL, ENDED_MAX, FOREVER, GetHistory, History
 from weaveipam.core.protocol.requests.network import Depth, Inspection
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
@@ -29,11 +29,8 @@ from weaveipam.core.protocol.requests.remote import (
     AskMembers,
     GetReport,
     MemberReport,
-    MemberResponse,
     MemberResponses,
     PoolCount,
-    Refused,
-    SilentMember,
 )
 from weaveipam.core.protocol.requests.status import (
     GetMembers,
@@ -54,10 +51,10 @@ from weaveipam.daemon.http.documents import (
 )
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.history import find_gaps, parse_logged_address, why_empty
+from weaveipam.daemon.http.member_queries import PAGE, MemberQueries, allocation_documents, unanswered_members
 from weaveipam.daemon.http.operations import routes_of
 from weaveipam.daemon.http.pool_origins import find_origins
 from weaveipam.daemon.http.replies import (
-    NodeRefusalError,
     as_json,
     expect_response,
     long_reply,
@@ -66,15 +63,10 @@ from weaveipam.daemon.http.replies import (
 )
 from weaveipam.daemon.paging import yield_to_clients
 
-PAGE = 250
-"""The number of allocations that a member sends per page."""
-CONCURRENT_MEMBERS_MAX = 16
-"""The number of members whose first page is requested concurrently."""
-
 
 def routes(ask: Ask) -> list[web.RouteDef]:
     """Returns the routes under `/v1/cluster` that this module implements."""
-    handlers = _Handlers(ask)
+    handlers = _Handlers(ask, MemberQueries(ask))
     return routes_of(
         look_up_in_cluster=handlers.lookup,
         get_history=handlers.history,
@@ -91,6 +83,7 @@ def routes(ask: Ask) -> list[web.RouteDef]:
 @dataclass(frozen=True, slots=True)
 class _Handlers:
     ask: Ask
+    members: MemberQueries
 
     async def lookup(self, request: web.Request, params: Fields) -> web.Response:
         """Looks up an address, a key, a pod or a container on all members that may have it."""
@@ -105,9 +98,9 @@ class _Handlers:
             if not isinstance(local, LookupResult):
                 local = LookupResult(None, None, None)
         finding = finding_document(local, datetime.now(UTC))
-        replies = await self._ask_members(AskMembers(query, wait_s=params["wait"]))
+        replies = await self.members.ask_members(AskMembers(query, wait_s=params["wait"]))
         allocations = [
-            document for response in replies.responses for document in _allocation_documents(response)
+            document for response in replies.responses for document in allocation_documents(response)
         ]
         unanswered = unanswered_members(replies)
         if not allocations and query.key is not None and "/" not in query.key:
@@ -130,12 +123,14 @@ class _Handlers:
             GetAllocations(network=query.network, labels=((label, query.key or ""),))
             for label in ("pod", CONTAINER_LABEL)
         )
-        results = await asyncio.gather(*(self._ask_members(AskMembers(q, names, wait_s)) for q in queries))
+        results = await asyncio.gather(
+            *(self.members.ask_members(AskMembers(q, names, wait_s)) for q in queries)
+        )
         found = {
             (document["node"], document["network"], document["key"]): document
             for result in results
             for response in result.responses
-            for document in _allocation_documents(response)
+            for document in allocation_documents(response)
             if workload_name(document["key"], document["labels"]) == query.key
         }
         silent = {member["name"]: member for result in results for member in unanswered_members(result)}
@@ -154,7 +149,7 @@ class _Handlers:
             ((await expect_response(self.ask, GetStatus(()), Status)).peer.name,) if params["local"] else ()
         )
         results = await asyncio.gather(
-            *(self._ask_members(AskMembers(q, names, params["wait"])) for q in queries)
+            *(self.members.ask_members(AskMembers(q, names, params["wait"])) for q in queries)
         )
         members = None if names else await expect_response(self.ask, GetMembers(), MemberList)
         for query, replies in zip(queries, results, strict=True):
@@ -171,7 +166,7 @@ class _Handlers:
         release_request = schema.release_request(
             request.match_info.get("key"), params.get("address"), params.get("network")
         )
-        replies = await self._ask_members(AskMembers(release_request, (node,), params["wait"]))
+        replies = await self.members.ask_members(AskMembers(release_request, (node,), params["wait"]))
         return await released_reply(request, released_document(replies))
 
     async def allocations(self, request: web.Request, params: Fields) -> web.StreamResponse:
@@ -179,8 +174,8 @@ class _Handlers:
         query = replace(schema.list_request(params.values), limit=PAGE)
         if query.pool is not None:
             await expect_response(self.ask, replace(query, limit=1), Allocations)  # rejects an unknown pool
-        peers, unanswered = await self._choose_peers(params["node"], everywhere="range" not in params)
-        pages = self._fetch_pages(peers, query, params["wait"])
+        peers, unanswered = await self.members.choose_peers(params["node"], everywhere="range" not in params)
+        pages = self.members.fetch_pages(peers, query, params["wait"])
         # Fetch the first page before the response starts, so that an unknown member can still be rejected.
         replies: MemberResponses | None = await anext(pages)
         response = web.StreamResponse(headers={"Content-Type": "application/json; charset=utf-8"})
@@ -189,7 +184,7 @@ class _Handlers:
         separator = b""
         while replies is not None:
             unanswered += unanswered_members(replies)
-            page = [document for member in replies.responses for document in _allocation_documents(member)]
+            page = [document for member in replies.responses for document in allocation_documents(member)]
             if search := params["search"]:
                 page = [document for document in page if _matches_search(document, search.casefold())]
             if page:
@@ -205,7 +200,7 @@ class _Handlers:
     async def pools(self, _request: web.Request, params: Fields) -> web.Response:
         """Responds with the usage of each pool, for the whole cluster and for each member."""
         local = await expect_response(self.ask, GetReport(all_pools=True), MemberReport)
-        replies = await self._ask_members(AskMembers(GetReport(), wait_s=params["wait"]))
+        replies = await self.members.ask_members(AskMembers(GetReport(), wait_s=params["wait"]))
         owners = await _counts_by_pool(replies)
         return long_reply(
             local.counts,
@@ -229,14 +224,14 @@ class _Handlers:
 
         async def read(query: GetAllocations) -> AsyncIterator[MemberResponses]:
             peers: list[Peer] = []
-            if query.address is None:  # for an address, `_fetch_pages` queries its owner instead
+            if query.address is None:  # for an address, `fetch_pages` queries its owner instead
                 # Without a query, no member is contacted, so all of them are listed as `silent`.
-                members = (await self._ask_members(AskMembers(None))).silent
+                members = (await self.members.ask_members(AskMembers(None))).silent
                 peers = [member.peer for member in members if member.state <= MemberState.SUSPECT]
                 yield MemberResponses(
                     (), tuple(member for member in members if member.state > MemberState.SUSPECT)
                 )
-            async for page in self._fetch_pages(peers, replace(query, limit=PAGE), params["wait"]):
+            async for page in self.members.fetch_pages(peers, replace(query, limit=PAGE), params["wait"]):
                 yield page
 
         findings = await request.app[FINDINGS].cluster.audit(read)
@@ -282,97 +277,11 @@ class _Handlers:
             _pool_document(total, own) for total, own in shares if not any(count.free for _, count in own)
         ]
 
-    async def _choose_peers(
-        self, node: str | None, *, everywhere: bool
-    ) -> tuple[list[Peer], list[responses.SilentMember]]:
-        """
-        Returns the members to query, and the dead or departed members that may still have allocations.
-
-        Args:
-            node: The only member to query, or None.
-            everywhere: Whether to query all members if `node` is None. Otherwise both lists are empty.
-        """
-        if node is not None:
-            return [Peer(node, 0)], []  # members are addressed by name, so the incarnation is ignored
-        if not everywhere:
-            return [], []  # `_fetch_pages` then queries the owners of the range
-        # Without a query, no member is contacted, so all of them are listed as `silent`.
-        members = (await self._ask_members(AskMembers(None))).silent
-        reachable = [member.peer for member in members if member.state <= MemberState.SUSPECT]
-        return reachable, [
-            _silent_document(member) for member in members if member.state > MemberState.SUSPECT
-        ]
-
-    async def _fetch_pages(
-        self, peers: Sequence[Peer], query: GetAllocations, wait_s: float
-    ) -> AsyncIterator[MemberResponses]:
-        """
-        Yields all pages of allocations from each member.
-
-        If `peers` is empty, it queries the members that may have allocations in the query's range.
-        """
-        async for first in self._fetch_first_pages(peers, query, wait_s):
-            yield first
-            for response in first.responses:
-                async for later in self._fetch_later_pages(response, query, wait_s):
-                    yield later
-
-    async def _fetch_first_pages(
-        self, peers: Sequence[Peer], query: GetAllocations, wait_s: float
-    ) -> AsyncIterator[MemberResponses]:
-        """Yields each member's first page. The requests run concurrently, so that delays do not add up."""
-        if len(peers) <= 1:  # with a single query, a refusal can be returned to the client as it is
-            yield await self._ask_members(AskMembers(query, tuple(peer.name for peer in peers), wait_s))
-            return
-        for start in range(0, len(peers), CONCURRENT_MEMBERS_MAX):
-            chunk = peers[start : start + CONCURRENT_MEMBERS_MAX]
-            for page in await asyncio.gather(*(self._fetch_page(peer, query, wait_s) for peer in chunk)):
-                yield page
-
-    async def _fetch_later_pages(
-        self, response: MemberResponse, query: GetAllocations, wait_s: float
-    ) -> AsyncIterator[MemberResponses]:
-        """Yields the pages that follow a member's first page."""
-        while isinstance(response.response, Allocations) and response.response.more:
-            last = response.response.allocations[-1]
-            replies = await self._fetch_page(
-                response.peer, replace(query, after=(last.network, last.key)), wait_s
-            )
-            yield replies
-            if not replies.responses:
-                return
-            response = replies.responses[0]
-
-    async def _fetch_page(self, peer: Peer, query: GetAllocations, wait_s: float) -> MemberResponses:
-        """Fetches one page from a member. A local refusal is returned as that member's response."""
-        try:
-            return await self._ask_members(AskMembers(query, (peer.name,), wait_s))
-        except NodeRefusalError as error:
-            refused = Refused(error.refusal.reason.value, error.refusal.detail)
-            return MemberResponses((MemberResponse(peer, refused),), ())
-
-    async def _ask_members(self, request: AskMembers) -> MemberResponses:
-        return await expect_response(self.ask, request, MemberResponses)
-
 
 def released_document(replies: MemberResponses) -> responses.ClusterReleased:
     """Builds the response to a release request from the responses of the members."""
-    released = [document for response in replies.responses for document in _allocation_documents(response)]
+    released = [document for response in replies.responses for document in allocation_documents(response)]
     return {"released": released, "unanswered": unanswered_members(replies)}
-
-
-def _allocation_documents(response: MemberResponse) -> Iterator[responses.Allocation]:
-    """Yields the allocations in a member's response as JSON documents, tagged with the member's name."""
-    now = datetime.now(UTC)
-    match response.response:
-        case Allocations(allocations, left_s):
-            lifetimes = left_s or (None,) * len(allocations)
-        case Released(allocations):
-            lifetimes = (None,) * len(allocations)
-        case _:
-            return
-    for allocation, lifetime_s in zip(allocations, lifetimes, strict=True):
-        yield allocation_document(allocation, lifetime_s, now, response.peer)
 
 
 def _matches_search(allocation: responses.Allocation, text: str) -> bool:
@@ -503,33 +412,3 @@ def _probe_results(report: MemberReport) -> tuple[str, list[responses.Probe]]:
         for probe in network.probes
     ]
     return "done" if network.routes else "no-routes", probes
-
-
-def unanswered_members(replies: MemberResponses) -> list[responses.SilentMember]:
-    """Returns the members that did not respond, or that rejected the request."""
-    refused: list[responses.SilentMember] = [
-        {
-            **identity(response.peer),
-            "state": "alive",
-            "seconds_in_state": None,
-            "why": response.response.detail,
-            "earlier": False,
-            "closed": False,
-            "advice": "",
-        }
-        for response in replies.responses
-        if isinstance(response.response, Refused)
-    ]
-    return refused + [_silent_document(member) for member in replies.silent]
-
-
-def _silent_document(member: SilentMember) -> responses.SilentMember:
-    return {
-        **identity(member.peer),
-        "state": member.state.name.lower(),
-        "seconds_in_state": round(member.since_s, 3),
-        "why": "it did not answer",
-        "earlier": member.earlier,
-        "closed": member.closed,
-        "advice": member.advice,
-    }

@@ -213,3 +213,43 @@ async def test_a_node_writes_an_event_when_it_takes_an_address(any_kubeconfig: P
         uids["taken"]: ("Normal", "node a announces 192.0.2.6", 1),
         uids["sharing"]: ("Normal", "node a announces 192.0.2.5", 1),
     }
+
+
+@pytest.mark.slow
+async def test_the_event_names_the_node_that_wins_a_contest(any_kubeconfig: Path, tmp_path: Path) -> None:
+    """A node that gives an address up names the node that has kept it, but not one that takes it over."""
+    moved, contested, last = (Announced(f"192.0.2.{number}", "layer2") for number in (15, 16, 17))
+    gossip = Gossip(a=None, b=profile(2))
+
+    async def report(*held: Announced) -> bytes:
+        addresses = frozenset(ip_address(entry.address) for entry in held)
+        return await loop.poll(profile(1).with_local(held=addresses), None, 0)
+
+    async def wait_for_event(message: str) -> set[str]:
+        async def messages() -> set[str]:
+            listing = await admin.listing(EVENTS, "default", fields="reason=Announcing")
+            return {it["message"] for it in listing.items}
+
+        return await async_wait_until(messages, accept=lambda found: message in found)
+
+    access = from_kubeconfig([any_kubeconfig])
+    async with Client(access) as admin, asyncio.timeout(PATIENCE_S):
+        token = await install(admin, {})
+        await apply(admin, RIGHTS)
+        for name, announced in {"moved": moved, "contested": contested, "last": last}.items():
+            await create_service(admin, name, [announced], ["b"])
+        async with Client(replace(access, certificate=None, key=None, token=token)) as client:
+            loop = ElectionLoop(client, "a", tmp_path, gossip.ask)
+            async with in_background(loop.follow()), in_background(loop.events.run()):
+                await async_wait_until(report, accept=lambda answer: last.address.encode() in answer)
+                await report(moved, contested)
+                await wait_for_event(f"node a announces {contested.address}")
+                # With the same term as `a`, `b` cannot have taken the address over from it.
+                other = profile(2)._replace(terms={moved.address: 3, contested.address: 2})
+                gossip.profiles["b"] = encode_profile(other, 999)
+                loop.note_revision()
+                await report(moved, contested)
+                await report(last)
+                written = await wait_for_event(f"node a announces {last.address}")
+
+    assert {message for message in written if "node b" in message} == {"node b announces 192.0.2.16"}

@@ -195,6 +195,10 @@ class NodeElection:
             return None if segment.verdicts.breaking(node, choice.address, services) else tuple(holders)
         return (*holders, *endpoints) if node in endpoints and not segment.verdicts.faults else None
 
+    def terms_of(self, address: str) -> Mapping[str, int]:
+        """Returns the term of each node that holds an address, including dead nodes."""
+        return self._terms.get(address, {})
+
     def rival_terms(self, addresses: Iterable[str]) -> dict[str, int]:
         """Returns the highest term among the other nodes for each of these addresses that they hold."""
         rivals: dict[str, int] = {}

@@ -112,9 +112,7 @@ class ElectionLoop:
         self._addresses: dict[str, Sequence[AnnouncedService]] = {}
         """All Service addresses, accumulated from `Outcome.addresses`."""
         self._outages = OutageTimer()
-        self.events = AnnouncingEvents(
-            client, name, self._state.results.services_of, self._services.metadata_of
-        )
+        self.events = AnnouncingEvents(client, name, self._state.results, self._services.metadata_of)
         """Run it in a task of its own, so that its failure cannot stop the election."""
 
     def has(self, address: str) -> bool:

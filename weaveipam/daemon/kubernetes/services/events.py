@@ -4,15 +4,20 @@ Writes an event on a Service when this node takes its address, so that `kubectl 
 The events follow the addresses that the host holds, and not the election, because an elected node may fail to
 take an address. Only `layer2` and `local` addresses are held, so only one node writes each event. A separate
 task writes the events, and a failover never waits for it.
+
+After a partition, a node may give an address up to another that never lost it, and so has no reason to write
+an event. The node that gives up then writes the event for the other, because it may be the only one that
+has seen the contest, and its own outdated event cannot arrive later.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Iterable
 
 from weaveipam.core.protocol.node_profile import Address
 from weaveipam.daemon.kubernetes.services.model import parse_address
+from weaveipam.daemon.kubernetes.services.results import ElectionResults
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import ApiError, ApiUnreachableError, Client, Object
 from weaveipam.kube.events import Event, write_event
@@ -32,7 +37,7 @@ class AnnouncingEvents:
     Args:
         client: The API client. If it lacks permission to write events, they are dropped silently.
         node: The name of this node.
-        services_of: Returns the names of the Services that use an address.
+        results: The election's results, which only `update` reads.
         metadata_of: Returns the name, namespace and UID of a Service, or None if they are unknown.
     """
 
@@ -40,19 +45,19 @@ class AnnouncingEvents:
         self,
         client: Client,
         node: str,
-        services_of: Callable[[str], Collection[str]],
+        results: ElectionResults,
         metadata_of: Callable[[str], Object | None],
     ) -> None:
         self._client = client
         self._node = node
-        self._services_of = services_of
+        self._results = results
         self._metadata_of = metadata_of
         self._held: frozenset[Address] | None = None
         """The addresses of the latest `update`, or None before the first one."""
         self._inherited: set[str] = set()
         """The addresses that the host held before this daemon started, until their Services are known."""
-        self._services: dict[str, set[str]] = {}
-        """The Services of each held address."""
+        self._announced: dict[str, tuple[str, set[str]]] = {}
+        """The announcing node and the Services of each address that this node holds, or has given up."""
         self._queue: dict[tuple[str, str], None] = {}
         """The address and the Service of each event to write, oldest first."""
         self._is_queued = asyncio.Event()
@@ -67,18 +72,27 @@ class AnnouncingEvents:
             if parse_address(address) in held:
                 self._note_held(address)
             else:
-                self._inherited.discard(address)
-                self._services.pop(address, None)
+                self._note_released(address)
 
     def _note_held(self, address: str) -> None:
-        before = self._services.get(address, set())
-        services = self._services[address] = set(self._services_of(address))
+        node = self._results.contest_winner(address) or self._node
+        services = set(self._results.services_of(address))
+        previous_node, known = self._announced.get(address, (node, set()))
+        self._announced[address] = node, services
         if services and address in self._inherited:
             self._inherited.remove(address)
-            return
-        for service in sorted(services - before):
+            if node == self._node:
+                return
+        for service in sorted(services - known if node == previous_node else services):
             self._queue[address, service] = None
             self._is_queued.set()
+
+    def _note_released(self, address: str) -> None:
+        """Forgets an address, unless the node that has won it still announces it."""
+        self._inherited.discard(address)
+        node, services = self._announced.pop(address, (self._node, set()))
+        if node != self._node and node == self._results.elected_holder(address):
+            self._announced[address] = node, services.intersection(self._results.services_of(address))
 
     async def run(self) -> None:
         """Writes the queued events until cancelled."""
@@ -94,12 +108,13 @@ class AnnouncingEvents:
             address, service = next(iter(self._queue))
             del self._queue[address, service]
             metadata = self._metadata_of(service)
-            if metadata is not None and service in self._services.get(address, ()):
-                await self._write(address, service, metadata)
+            node, services = self._announced.get(address, (self._node, set()))
+            if metadata is not None and service in services:
+                await self._write(address, node, service, metadata)
                 return
 
-    async def _write(self, address: str, service: str, metadata: Object) -> None:
-        event = Event(REASON, f"node {self._node} announces {address}", is_warning=False)
+    async def _write(self, address: str, node: str, service: str, metadata: Object) -> None:
+        event = Event(REASON, f"node {node} announces {address}", is_warning=False)
         try:
             await write_event(self._client, SERVICES, metadata, event, component="weaveipam", host=self._node)
         except ApiUnreachableError:

@@ -25,6 +25,7 @@ from weaveipam.daemon.kubernetes.services.candidates import PoolRules
 from weaveipam.daemon.kubernetes.services.election import NodeElection
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService, NodeChoice, parse_address
 from weaveipam.daemon.kubernetes.services.presence import ClusterView
+from weaveipam.daemon.kubernetes.services.terms import YIELDING
 from weaveipam.daemon.kubernetes.services.watchers import WatchedLink
 from weaveipam.kube.service_status import ROUTED_MODES, Announcers
 
@@ -187,6 +188,23 @@ class ElectionResults:
     def services_of(self, address: str) -> Collection[str]:
         """Returns the names of the Services that use an address."""
         return self._users.get(address, {}).keys()
+
+    def elected_holder(self, address: str) -> str | None:
+        """Returns the node that is elected for an address, or None unless that node holds it."""
+        result = self._results.get(address)
+        node = result.choice.node if result else None
+        return node if node in self.election.terms_of(address) else None
+
+    def contest_winner(self, address: str) -> str | None:
+        """
+        Returns the other node that keeps an address which this node holds too, as after a partition.
+
+        The result is None if the other node is taking the address over, which gives it a higher term.
+        """
+        node, terms = self.elected_holder(address), self.election.terms_of(address)
+        if node is None or node == self._me or self._me not in terms:
+            return None
+        return None if YIELDING < terms[self._me] < terms[node] else node
 
     def services_on_interface(self, address: str) -> tuple[AnnouncedService, ...] | None:
         """Returns an address's Services if it is on an interface of this node. None if no Service has it."""

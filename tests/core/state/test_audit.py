@@ -9,6 +9,7 @@ from weaveipam.core.protocol.records import Lent
 from weaveipam.core.protocol.requests.conflicts import ReportPodMismatches, UnallocatedPod
 from weaveipam.core.protocol.requests.network import NodeNetwork, ReportNetwork
 from weaveipam.core.protocol.values import Allocation, ClusterGenesis, Loan, Pool, PoolRange, RingId
+from weaveipam.core.requests.views import pool_uses
 from weaveipam.core.state.audit import audit, pod_problems, unreachable_owners
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
@@ -45,8 +46,10 @@ def test_nothing_is_wrong_with_what_is_right() -> None:
 
 
 def test_owners_that_are_not_there_are_named() -> None:
-    """Each unreachable owner is reported with the number of its addresses."""
+    """Each unreachable owner is reported with the number of addresses that the pools count too."""
     assert {OTHER: 32} == unreachable_owners(made(), {ME})
+    assert {ME: 30} == unreachable_owners(made(), {OTHER})
+    assert 30 == sum(use.unreachable for use in pool_uses(made(), {OTHER}))
     assert {} == unreachable_owners(made(), {ME, OTHER})
 
 

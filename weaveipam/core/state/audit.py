@@ -108,12 +108,13 @@ def _unconfirmed_problems(local: LocalState) -> list[Problem]:
 
 
 def unreachable_owners(local: LocalState, reachable: Collection[Peer]) -> dict[Peer, int]:
-    """Returns how many addresses each owner that is not in `reachable` has, summed over all rings."""
+    """Returns how many allocatable addresses each owner that is not in `reachable` has, in all pools."""
     sizes: dict[Peer, int] = {}
-    is_any_unreachable = any(owner not in reachable for owner in local.rings.owners)
-    if is_any_unreachable:
-        for ring in local.pools.rings():
-            for run in local.rings[ring]:
+    if all(owner in reachable for owner in local.rings.owners):
+        return sizes
+    for pool_slice, space in local.pools.spaces.items():
+        for addresses in space.assignable:
+            for run in local.rings[pool_slice.ring].within(addresses):
                 if run.owner not in reachable and (size := size_without_names(run.range)):
                     sizes[run.owner] = sizes.get(run.owner, 0) + size
     return sizes

@@ -8,6 +8,8 @@ Tables that have not been validated yet, from a file or a request, are plain map
 from collections.abc import Sequence
 from typing import Literal, NotRequired, TypedDict
 
+from weaveipam.core.protocol.values import MANAGED_BY_SERVICES
+
 ADDRESS_LISTS: tuple[Literal["exclude", "reserve"], ...] = ("exclude", "reserve")
 """The settings whose values are lists of addresses."""
 
@@ -87,3 +89,8 @@ def range_tables(ranges: str | Sequence[str | RangeDefinition]) -> list[RangeDef
     """Normalizes a pool's `ranges` setting to a list of tables, expanding ranges that are plain strings."""
     entries = [ranges] if isinstance(ranges, str) else ranges
     return [{"range": entry} if isinstance(entry, str) else entry for entry in entries]
+
+
+def holds_services(table: PoolDefinition) -> bool:
+    """Returns whether a pool is for Services, like `Pool.holds_services`."""
+    return bool(table.get("services")) or MANAGED_BY_SERVICES in table.get("labels", {}).items()

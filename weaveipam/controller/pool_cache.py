@@ -24,7 +24,7 @@ from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.client.internal_client import InternalClient
 from weaveipam.client.responses import PoolChanges
 from weaveipam.client.results import Allocation, Pool, plain
-from weaveipam.config.pool_definition import PoolDefinition, RangeDefinition
+from weaveipam.config.pool_definition import PoolDefinition, RangeDefinition, holds_services
 from weaveipam.config.pool_printer import for_any_daemon, from_any_daemon
 from weaveipam.config.ranges import RANGE_SETTING_KEYS
 from weaveipam.controller.address_set import AddressSet, address_set, union_of
@@ -219,13 +219,16 @@ class PoolCache:
             self._fetched.pop(name, None)
             self._unreachable.discard(name)
             self._holds.pop(name, None)
+        is_any_member_down = changes["members_alive"] < changes["members_total"]
         for pool in changes["pools"]:
             # The prefixes of network instances have their own objects, or belong to other clients.
             if MANAGED not in (pool["definition"].get("labels") or {}).items():
                 self._fetched[pool["name"]] = pool["definition"]
                 if hold := pool.get("hold"):
                     self._holds[pool["name"]] = pool["network"], address_set(hold)
-                if pool["unreachable"]:
+                # A Service pool has no unreachable addresses, but a change still waits for their owners.
+                is_for_services = holds_services(pool["definition"])
+                if pool["unreachable"] or (is_for_services and is_any_member_down):
                     self._unreachable.add(pool["name"])
         if changes["complete"]:
             self._full_refresh_at = self._clock.now() + RESYNC_S

@@ -34,6 +34,7 @@ from weaveipam.daemon.http.events import EVENTS
 from weaveipam.daemon.http.pods import FIND_PODS
 from weaveipam.daemon.http.replies import WARN_OF_HOLDER, WarnOfHolder
 from weaveipam.daemon.http.routes import CHANGE_WAITER
+from weaveipam.daemon.http.service_usage import SERVICE_ADDRESSES
 from weaveipam.daemon.http.tls import Certificate
 from weaveipam.daemon.http.tokens import Tokens
 from weaveipam.daemon.keyring import KeyringEditor
@@ -81,6 +82,7 @@ class Backend(NamedTuple):
         app[POOL_CHANGES] = self.driver.pool_changes
         if self.kubernetes.election is not None:
             app[ANNOUNCEMENTS] = self.kubernetes.election.poll
+            app[SERVICE_ADDRESSES] = self.kubernetes.election.addresses
         app[PREVIEW] = self.kubernetes.preview
         app[FIND_PODS] = self.kubernetes.find_pods
         app[FINDINGS] = self.findings

@@ -13,7 +13,8 @@ import pytest
 
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.processes import HttpError
-from simulations.testbeds.installation import NAMESPACE
+from simulations.testbeds.installation import NAMESPACE, apply
+from simulations.testbeds.waiting import async_wait_until
 from support.balancing import addresses_of
 from support.manager import managing
 from support.mutation import Mutation
@@ -34,6 +35,7 @@ from weaveipam.kube.watch import follow
 pytestmark = [pytest.mark.slow, pytest.mark.root]
 
 STATIC = "metallb.io/loadBalancerIPs"
+RIGHTS = Path(__file__).parents[3] / "deploy" / "services" / "node-rights.yaml"
 STEPS = 40
 WIDER = f"{ADDRESSES[0]}-192.0.2.29"
 
@@ -83,6 +85,34 @@ async def test_services_get_every_address_while_a_node_is_down(any_kubeconfig: P
 
         lost.start()
         await until_recorded(lan)
+
+
+async def test_no_view_calls_a_service_address_unreachable(own_api_server: ApiServer, tmp_path: Path) -> None:
+    """A dead node's share of a Service pool counts as used or free, until another client shares the pool."""
+
+    def usage() -> dict[str, tuple[int, int, int]]:
+        pools = survivor.ask("GET", "/v1/cluster/pools")["pools"]
+        return {pool["name"]: (pool["used"], pool["free"], pool["unreachable"]) for pool in pools}
+
+    async with Client(from_kubeconfig([own_api_server.kubeconfig])) as admin:
+        await apply(admin, RIGHTS)
+    async with pledging(own_api_server.kubeconfig, "abc", tmp_path, "views") as lan:
+        cluster, (survivor, other, lost) = lan.cluster, lan.daemons
+        lost.kill()
+        await async_wait_until(lambda: "dead" in lan.states())
+        lost_addresses = lan.owned_by(lost)
+        await cluster.service("web", {STATIC: lost_addresses[0]})
+        await cluster.served("web", lost_addresses[0])
+
+        counts = await async_wait_until(usage, accept=lambda counts: counts[POOL] == (1, 7, 0))
+        local = {pool["name"]: pool["unreachable"] for pool in survivor.ask("GET", "/v1/pools")}
+        assert local == {POOL: 0, "pods": counts["pods"][2]}
+        assert "addresses of pool pods." in str(survivor.ask("GET", "/v1/cluster/check")["problems"])
+        (report, *_) = survivor.ask("GET", "/v1/cluster/check")["members"]
+        assert f"No node can allocate {local['pods']} addresses" in str(report["problems"])
+
+        try_allocate(other, "vm", lan.owned_by(other)[0])
+        assert usage()[POOL][2] == len(lost_addresses)
 
 
 async def test_concurrent_services_all_enter_the_ledger(any_kubeconfig: Path, tmp_path: Path) -> None:

@@ -10,8 +10,9 @@ from support.cluster import Cluster
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests.allocation import Allocate, Release, Want
+from weaveipam.core.protocol.requests.conflicts import GetCheck
 from weaveipam.core.protocol.requests.pledges import GetPledge, OpenServicePools, Pledge
-from weaveipam.core.protocol.requests.pools import ChangePool
+from weaveipam.core.protocol.requests.pools import ChangePool, GetPools
 from weaveipam.core.protocol.requests.remote import AskMembers, Refused
 from weaveipam.core.protocol.values import MANAGED_BY_SERVICES
 
@@ -91,3 +92,18 @@ def test_only_an_allocation_from_before_the_start_replaces_the_mark(cluster: Clu
 
     assert ("lan",) == cluster.answer("a", GetPledge()).shared
     assert not is_rejected(cluster, "second")
+
+
+@pytest.mark.parametrize(("name", "down", "is_usable"), [("a", "b", True), ("b", "a", False)])
+def test_a_dead_member_blocks_service_addresses_only_outside_kubernetes(
+    cluster: Cluster, name: str, down: str, *, is_usable: bool
+) -> None:
+    """A dead owner is always reported, but its addresses are unreachable only if no ledger assigns them."""
+    use_for_services(cluster)
+    cluster.crash(down)
+    cluster.run(30)
+
+    (use,) = cluster.answer(name, GetPools()).pools
+    (problem,) = (it for it in cluster.answer(name, GetCheck()).problems if it.kind == "owner-away")
+
+    assert (use.unreachable == 0, "No node can allocate" not in problem.detail) == (is_usable, is_usable)

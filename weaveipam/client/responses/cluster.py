@@ -180,7 +180,10 @@ class ClusterPool(TypedDict):
     reserved: int
     """The number of addresses in `size` that a request must specify by address or by name."""
     unreachable: int
-    """The number of addresses whose owner did not respond, or that are being transferred."""
+    """
+    The number of addresses whose owner did not respond, or that are being transferred. In a pool that only
+    Services use, the addresses of such an owner count as used or free instead.
+    """
     nodes: list[PoolShare]
     """The members that own a part of the pool."""
 

@@ -42,7 +42,10 @@ class Pool(ChangedPool):
     size: int
     """The number of allocatable addresses in the whole cluster."""
     unreachable: int
-    """The number of addresses whose owner is unreachable, or that are being transferred to this daemon."""
+    """
+    The number of addresses whose owner is unreachable, or that are being transferred to this daemon. It is 0
+    for a pool that only Services use, because they get those addresses too.
+    """
     owned: int
     """
     The number of addresses that this daemon owns. `used`, `cooling`, `free`, `set_apart`, `withheld` and

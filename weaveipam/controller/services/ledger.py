@@ -21,14 +21,14 @@ import math
 from collections.abc import Awaitable, Callable, Collection, Sequence
 
 from weaveipam.client.errors import RefusedError
-from weaveipam.config.pool_definition import PoolDefinition
+from weaveipam.config.pool_definition import PoolDefinition, holds_services
 from weaveipam.controller.address_set import AddressSet
 from weaveipam.controller.allocations import RESYNC_S
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.manager import Controller
 from weaveipam.controller.pools.spec import addresses_in
 from weaveipam.controller.services.pledges import Pledger, Pledges
-from weaveipam.core.protocol.values import DEFAULT_NETWORK, MANAGED_BY_SERVICES
+from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.kube.client import CONFIG_MAPS, Object
 from weaveipam.kube.informer import Key, Source
 from weaveipam.kube.service_ledger import NAME, UNRECORDED, Ledger, shared_data
@@ -223,7 +223,7 @@ class ServiceLedger:
 
         def narrow() -> Pledges:
             tables = self._tables()
-            return pledges.without(addresses_in(tables) - addresses_in(filter(_holds_services, tables)))
+            return pledges.without(addresses_in(tables) - addresses_in(filter(holds_services, tables)))
 
         if narrow() == pledges:
             return pledges
@@ -233,7 +233,7 @@ class ServiceLedger:
     def _unshared_addresses(self, ledger: Ledger) -> AddressSet:
         """Returns the addresses of the Service pools that no other client uses."""
         shared = (table for name, table in self._manager.pools.tables.items() if ledger.is_shared(name))
-        return addresses_in(filter(_holds_services, self._tables())) - addresses_in(shared)
+        return addresses_in(filter(holds_services, self._tables())) - addresses_in(shared)
 
     def _tables(self) -> list[PoolDefinition]:
         """Returns the pool definitions of the default network, from which Services get their addresses."""
@@ -261,8 +261,3 @@ class ServiceLedger:
         self._required = pledgers.values()
         self._running = [pledgers[identity] for identity, state in states.items() if state != "dead"]
         self._members_read_at, self._pledged = self._manager.clock.now(), None
-
-
-def _holds_services(table: PoolDefinition) -> bool:
-    """Returns whether daemons pledge a pool. This mirrors `Pool.holds_services` for a pool definition."""
-    return bool(table.get("services")) or MANAGED_BY_SERVICES in table.get("labels", {}).items()

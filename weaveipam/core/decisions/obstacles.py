@@ -203,7 +203,7 @@ class RemovalAdvisor:
         with a harmless step, and ends with that command.
 
         Args:
-            owned: The number of addresses of each unreachable owner.
+            owned: Each unreachable owner, with the number of its addresses that no client can get.
         """
         if not self.silent and not owned:
             return []
@@ -219,7 +219,7 @@ class RemovalAdvisor:
             (transferring, f"the addresses of {self._format_names(transferring)} are not transferred yet"),
         ]
         cause = "; ".join(text for peers, text in facts if peers)
-        if owned:
+        if any(owned.values()):
             effect = f"No node can allocate {short_count(sum(owned.values()))} addresses"
         else:
             effect = "Removals may be blocked" if self.state.config.by_majority else "Decisions are blocked"

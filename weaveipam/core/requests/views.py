@@ -168,7 +168,9 @@ def _pool_use(
 
 
 def _count_unreachable(local: LocalState, pool_slice: PoolSlice, reachable: Collection[Peer]) -> int:
-    """Returns the number of addresses in a pool slice that unreachable members hold."""
+    """Counts the addresses in a pool slice that no client can get, because their holder is down."""
+    if local.service_guard.is_exclusive(local.pools[pool_slice.pool]):
+        return 0
     return sum(
         run.size
         for addresses in local.pools.spaces[pool_slice].assignable

@@ -108,15 +108,20 @@ def _unconfirmed_problems(local: LocalState) -> list[Problem]:
 
 
 def unreachable_owners(local: LocalState, reachable: Collection[Peer]) -> dict[Peer, int]:
-    """Returns how many allocatable addresses each owner that is not in `reachable` has, in all pools."""
+    """
+    Returns each owner that is not in `reachable`, with the number of addresses that no client can get.
+
+    The number is 0 for an owner that has only addresses which Services can still get.
+    """
     sizes: dict[Peer, int] = {}
     if all(owner in reachable for owner in local.rings.owners):
         return sizes
     for pool_slice, space in local.pools.spaces.items():
+        is_usable = local.service_guard.is_exclusive(local.pools[pool_slice.pool])
         for addresses in space.assignable:
             for run in local.rings[pool_slice.ring].within(addresses):
                 if run.owner not in reachable and (size := size_without_names(run.range)):
-                    sizes[run.owner] = sizes.get(run.owner, 0) + size
+                    sizes[run.owner] = sizes.get(run.owner, 0) + (0 if is_usable else size)
     return sizes
 
 

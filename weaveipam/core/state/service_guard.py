@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from ring.address import union
 from weaveipam.core.protocol.decisions import RingRanges
 from weaveipam.core.protocol.requests.pledges import Pledge
-from weaveipam.core.protocol.values import MANAGED_BY_SERVICES, Pool, RingId, by_ring
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, MANAGED_BY_SERVICES, Pool, RingId, by_ring
 from weaveipam.core.state.allocation_table import AllocationTable
 from weaveipam.core.state.pools import Pools
 
@@ -44,6 +44,15 @@ class ServiceGuard:
             return True
         self._shared.add(pool)
         return pool in self._open
+
+    def is_exclusive(self, pool: Pool) -> bool:
+        """
+        Returns whether only Services use a pool, as far as this daemon knows.
+
+        The controller then assigns the pool's addresses even while their owner is down.
+        """
+        is_guarded = self._is_enabled and pool.holds_services and pool.network == DEFAULT_NETWORK
+        return is_guarded and pool.name not in self._shared
 
     def open(self, pools: Iterable[str]) -> None:
         """Lets other clients allocate from these pools, unless a pledge may have promised them meanwhile."""

@@ -64,6 +64,7 @@ from weaveipam.daemon.http.replies import (
     released_reply,
     reply,
 )
+from weaveipam.daemon.http.service_usage import read_service_usage
 from weaveipam.daemon.paging import yield_to_clients
 
 PAGE = 250
@@ -202,15 +203,17 @@ class _Handlers:
         await response.write_eof()
         return response
 
-    async def pools(self, _request: web.Request, params: Fields) -> web.Response:
+    async def pools(self, request: web.Request, params: Fields) -> web.Response:
         """Responds with the usage of each pool, for the whole cluster and for each member."""
         local = await expect_response(self.ask, GetReport(all_pools=True), MemberReport)
         replies = await self._ask_members(AskMembers(GetReport(), wait_s=params["wait"]))
         owners = await _counts_by_pool(replies)
+        services = await read_service_usage(request.app, self.ask, replies, params["wait"])
         return long_reply(
             local.counts,
             lambda chunk: [
-                _pool_document(count, owners.get((count.pool, count.family), [])) for count in chunk
+                services.complete(_pool_document(count, owners.get((count.pool, count.family), [])))
+                for count in chunk
             ],
             responses.ClusterPools(pools=[], unanswered=unanswered_members(replies)),
         )
@@ -266,7 +269,8 @@ class _Handlers:
         if suspects := restart_suspects(document):
             document["restarting"] = sorted(await request.app[FINDINGS].cluster.find_restarting(suspects))
         me = (await expect_response(self.ask, GetStatus(()), Status)).peer
-        full = await self._pools_without_free_addresses(replies)
+        services = await read_service_usage(request.app, self.ask, replies, wait_s)
+        full = [*map(services.complete, await self._pools_without_free_addresses(replies))]
         listed = await expect_response(self.ask, GetPools(tuple({pool["name"] for pool in full})), PoolList)
         managed = {it.pool.name for it in listed.pools if it.pool.holds_services or it.pool.holds_machines}
         origins = await find_origins(request.app, [it.pool for it in listed.pools])

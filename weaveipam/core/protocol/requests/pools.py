@@ -72,7 +72,7 @@ class PoolUse:
     cooling: int
     """The part of `owned` that was released and is cooling down."""
     unreachable: int
-    """The part of `size` whose owner is not alive."""
+    """The part of `size` that no client can get, because its owner is not alive."""
     withheld: int = 0
     """The part of `owned` that no client can get, for example because it is in use at another daemon."""
     reserved: int = 0

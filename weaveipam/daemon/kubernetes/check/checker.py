@@ -16,6 +16,7 @@ from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 
 from weaveipam.client.cluster_problems import ClusterProblem
+from weaveipam.core.protocol.name_pools import is_automatic
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
@@ -211,6 +212,7 @@ class Checker(ClusterChecks):
             tuple(sorted(pending_removals)),
             pools,
             incompatible,
+            tuple(use.pool.name for use in uses.pools if use.unreachable and not is_automatic(use.pool)),
         )
 
     async def _is_reporter(self) -> bool:

@@ -63,6 +63,8 @@ class Members(NamedTuple):
     """The pools from which the members allocate."""
     incompatible: Mapping[str, str] = {}
     """The release of each member that runs an incompatible one, by name. `unreachable` omits them."""
+    blocked_pools: tuple[str, ...] = ()
+    """The names of the pools that have addresses which no client can get, because their owner is down."""
 
 
 class _Checks:
@@ -131,7 +133,12 @@ async def scan_cluster(
     has_controller = not controller.result().cure
     node_findings = [
         *nodes.findings(
-            members.unreachable, states.result(), newcomers.result(), namespace, has_controller=has_controller
+            members.unreachable,
+            states.result(),
+            newcomers.result(),
+            namespace,
+            has_controller=has_controller,
+            blocked_pools=members.blocked_pools,
         ),
         *excluded.result(),
     ]

@@ -183,6 +183,7 @@ def findings(
     namespace: str,
     *,
     has_controller: bool,
+    blocked_pools: Sequence[str] = (),
 ) -> Iterator[ClusterProblem]:
     """
     Yields one finding for each group of nodes in the same state, starting with the largest group.
@@ -193,6 +194,7 @@ def findings(
         newcomers: The nodes whose daemons are not members.
         namespace: The namespace of the DaemonSet.
         has_controller: Whether a controller is running, and so removes the daemons of deleted Nodes.
+        blocked_pools: The pools that have unreachable addresses.
     """
     all_states = {**newcomers.states, **(states or dict.fromkeys(unreachable, NodeState()))}
     by_state: dict[object, list[str]] = {}
@@ -206,6 +208,7 @@ def findings(
             cure, cause = _diagnose_pods(state.pod, names, namespace, is_member=is_member)
         else:
             cure, cause = _diagnose_hosts(state.host, names, has_controller=has_controller)
+            cause += _describe_blocked(blocked_pools)
         more: list[str] = []
         if is_member:  # the first finding about members also covers those that were not inspected
             more, uninspected = uninspected, []
@@ -217,6 +220,15 @@ def findings(
         cure, _ = advice(PodState(Phase.MISSING), f"daemonset/{DAEMON_SET}", namespace)
         cause = f"The DaemonSet has no pod for {newcomers.without_pod} of its nodes. {_EFFECT}"
         yield ClusterProblem(DAEMON_MISSING, cause).with_advice(cure)
+
+
+def _describe_blocked(pools: Sequence[str]) -> str:
+    """Returns a sentence about the pools with unreachable addresses, with a leading space, or ""."""
+    if not pools:
+        return ""
+    return (
+        f" Meanwhile, no node can use some addresses of {'pools' if pools[1:] else 'pool'} {listed(pools)}."
+    )
 
 
 def _diagnose_pods(
@@ -272,5 +284,4 @@ def _diagnose_hosts(host: Host, names: Sequence[str], *, has_controller: bool) -
     else:
         cure = f"See the state of {hosts}: `kubectl describe node {shlex.join(names[:INSPECTED_MAX])}`."
         state = f"{nodes_are} unknown to this daemon"
-    effect = f"No other node can use {'its' if is_one else 'their'} addresses meanwhile."
-    return cure, f"There is no response from {listed(names)}, and {state}. {effect}"
+    return cure, f"There is no response from {listed(names)}, and {state}."

@@ -121,6 +121,12 @@ class ElectionLoop:
             return any(entry.address == address for item in self._stored.values() for entry in item.addresses)
         return address in self._addresses
 
+    def addresses(self) -> list[str] | None:
+        """Returns the addresses of all Services, or None unless the daemon is watching the Services."""
+        if self._inputs.services is None or not self._inputs.is_watching:
+            return None
+        return [*self._addresses]
+
     def outages(self) -> int | None:
         """Returns the number of unannounced addresses in the latest election, or None if it is unknown."""
         return None if self._outcome.outages is None else len(self._outcome.outages)

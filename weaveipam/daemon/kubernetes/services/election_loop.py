@@ -112,9 +112,7 @@ class ElectionLoop:
         self._addresses: dict[str, Sequence[AnnouncedService]] = {}
         """All Service addresses, accumulated from `Outcome.addresses`."""
         self._outages = OutageTimer()
-        self.events = AnnouncingEvents(
-            client, name, self._state.results.services_of, self._services.metadata_of
-        )
+        self.events = AnnouncingEvents(client, name, self._state.results, self._services.metadata_of)
         """Run it in a task of its own, so that its failure cannot stop the election."""
 
     def has(self, address: str) -> bool:
@@ -122,6 +120,12 @@ class ElectionLoop:
         if self._stored:
             return any(entry.address == address for item in self._stored.values() for entry in item.addresses)
         return address in self._addresses
+
+    def addresses(self) -> list[str] | None:
+        """Returns the addresses of all Services, or None unless the daemon is watching the Services."""
+        if self._inputs.services is None or not self._inputs.is_watching:
+            return None
+        return [*self._addresses]
 
     def outages(self) -> int | None:
         """Returns the number of unannounced addresses in the latest election, or None if it is unknown."""

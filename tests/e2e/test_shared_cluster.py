@@ -22,8 +22,7 @@ import yaml
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.pod_cluster import PodCluster
 from simulations.testbeds.waiting import async_wait_until
-from support import client_kinds
-from support.client_kinds import STATIC, TENANT, ClientKind, Lot, Request, Rig
+from support.client_kinds import CLIENTS, STATIC, TENANT, ClientKind, Lot, Request, Rig
 from weaveipam.controller.pools.deletion import POOLS
 from weaveipam.controller.pools.reservations import RESERVATIONS
 from weaveipam.controller.services.service import ADDRESSES, FOREIGN_ADDRESSES
@@ -40,17 +39,6 @@ _HEADER, _, *_ROWS = (
 TABLE = {row[0]: dict(zip(_HEADER, row, strict=True)) for row in _ROWS}
 COLUMNS = _HEADER[2:]
 
-CLIENTS: dict[str, type[ClientKind]] = {
-    "Pod": client_kinds.Pods,
-    "NAD": client_kinds.Attachments,
-    "Service": client_kinds.Services,
-    "Service group": client_kinds.GroupServices,
-    "Machine claim": client_kinds.MachineClaims,
-    "Network instance": client_kinds.InstanceClaims,
-    "gRPC": client_kinds.GrpcCalls,
-    "Docker": client_kinds.Containers,
-    "HTTP": client_kinds.HttpCalls,
-}
 NO_RULE, GATEWAY, RESERVATION = "no rule", "`gateway`", "WeaveReservation"
 SELECTORS, RESTRICTED = "selectors", "selectors with `restricted`"
 ONLY_WARNS = "no ²"

@@ -6,6 +6,8 @@ The `*_COLUMNS` constants use the notation of `output.Table`, in which `+` and `
 
 from __future__ import annotations
 
+import shlex
+import sys
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Literal
 
@@ -13,12 +15,13 @@ import click
 
 from ring.address import Family, format_address, parse_address, parse_range
 from weaveipam.cli.cluster_requests import ask_cluster
-from weaveipam.cli.common import Failure, ask, common, require_nonempty
+from weaveipam.cli.common import Failure, ask, common, note, output_format, reads_bundle, require_nonempty
 from weaveipam.cli.completion import complete_key, complete_member, complete_network, complete_pool
-from weaveipam.cli.output import Row, Table, emit
+from weaveipam.cli.output import Row, Table, emit, printable
 from weaveipam.cli.watch_and_wait import watchable
 from weaveipam.client import api
-from weaveipam.core.protocol.keys import workload_name
+from weaveipam.core.protocol.keys import user_of, workload_name
+from weaveipam.core.protocol.wording import NAMED_MAX
 
 if TYPE_CHECKING:
     from weaveipam.client import responses
@@ -98,15 +101,16 @@ def allocations(*, pool: str | None, namespace: str | None, node: str | None, ev
 @watchable
 def lookup(subject: str, network: str | None) -> None:
     """
-    Look up an allocation by address, key or pod.
+    Look up an allocation by address, key, pod or Service.
 
-    Specify a pod as NAMESPACE/POD, and a Docker or Podman container by its name. The command searches all
-    daemons. If the address is not allocated, it shows which daemon owns the address.
+    Specify a pod, Service or claim as NAMESPACE/NAME, and a Docker or Podman container by its name. The
+    command searches all daemons. For a Service, NODE is the node that announces the address. If the address
+    is not allocated, the command shows which daemon owns it.
     """
     document = ask_cluster(api.lookup(subject, network))
     if document["found"]:
         owner = {"owner": document["owner"], "owner_incarnation": document["owner_incarnation"]}
-        rows = [{**row, **owner} for row in allocation_rows(document["found"])]
+        rows = [{**row, **owner} for allocation in document["found"] for row in user_rows(allocation)]
         emit(document, Table(f"{LIST_COLUMNS} owner+ owner_incarnation+", rows))
     elif document["pool"] is None:
         who = "no member that responded" if document["unanswered"] else "no member"
@@ -117,6 +121,13 @@ def lookup(subject: str, network: str | None) -> None:
         facts = {"in use": _describe_special_use(document["pool"], address) or in_use}
         row = {**document, "range": format_address(*address)}
         emit(document, Table(FREE_COLUMNS, [row]), facts=facts)
+    point_to_describe(subject)
+
+
+def point_to_describe(*arguments: str) -> None:
+    """Names the command that shows more, but only to a person who reads a table on a terminal."""
+    if sys.stdout.isatty() and output_format() in ("table", "wide") and not reads_bundle():
+        note(f"to see more, run: {printable(shlex.join(['weaveipam', 'describe', *arguments]))}")
 
 
 def _describe_special_use(name: str, address: tuple[Family, int]) -> str | None:
@@ -134,9 +145,10 @@ def _describe_not_found(subject: str) -> str:
     address = _extract_address(subject)
     if address is not None:
         return f"a key {subject}. To look up the address: weaveipam lookup {address}"
+    quoted = shlex.quote(subject)
     if "/" not in subject:
-        return f"a key or container {subject}. To find a pod: weaveipam lookup NAMESPACE/POD"
-    return f"a key or pod {subject}. To list all: weaveipam allocations --all"
+        return f"a key or container {subject}. To search all names: weaveipam describe {quoted}"
+    return f"a key, pod or Service {subject}. To see why: weaveipam describe {quoted}"
 
 
 def _extract_address(subject: str) -> str | None:
@@ -158,3 +170,15 @@ def allocation_rows(allocations: Iterable[responses.Allocation]) -> Iterator[Row
         name = workload_name(allocation["key"], allocation["labels"])
         for address in allocation["addresses"]:
             yield {**allocation, "pod_or_key": name, **address}
+
+
+def user_rows(allocation: responses.Allocation) -> list[Row]:
+    """Returns an allocation's rows, in which Services have their names and their announcing nodes."""
+    user, cells = user_of(allocation["key"], allocation["labels"]), dict[str, object]()
+    if user.kind == "service" or "services" in allocation:
+        cells["pod_or_key"] = allocation.get("services") or user.name
+    if "announced_by" in allocation:
+        nodes = allocation["announced_by"]
+        # An empty cell would hide the column.
+        cells["node"] = [*nodes[:NAMED_MAX], "..."] if nodes[NAMED_MAX:] else nodes or "-"
+    return [{**row, **cells} for row in allocation_rows([allocation])]

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, TypeAlias
 
 import click
 
-from weaveipam.cli.allocations import allocation_rows
+from weaveipam.cli.allocations import user_rows
 from weaveipam.cli.cluster_requests import ask_cluster
 from weaveipam.cli.common import common, note, require_nonempty
-from weaveipam.cli.output import Row, Table, emit
+from weaveipam.cli.output import Table, emit
 from weaveipam.cli.timestamps import parse_period
 from weaveipam.client import api
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
@@ -58,7 +58,7 @@ def history(subject: str, at: Period | None, since: Period | None, until: Period
     """
     Show the allocation history of an address, key, pod or container.
 
-    The command queries all daemons, and lists the newest entries first. Specify a pod or Service as
+    The command queries all daemons, and lists the newest entries first. Specify a pod, Service or claim as
     NAMESPACE/NAME. An address can include a port. TIME is an ISO 8601, syslog, Apache, email or Unix epoch
     timestamp.
     """
@@ -70,7 +70,7 @@ def history(subject: str, at: Period | None, since: Period | None, until: Period
     if first and last and first > last:
         raise click.UsageError(f"--since {first} is later than --until {last}")
     document = ask_cluster(api.history(subject, at=first, until=last or _END_OF_TIME))
-    rows = [row for entry in document["entries"] for row in _entry_rows(entry)]
+    rows = [{**entry, **row} for entry in document["entries"] for row in user_rows(entry["allocation"])]
     network = "network" if any(row["network"] != DEFAULT_NETWORK for row in rows) else "network+"
     facts: dict[str, str] = {}
     if first or last:
@@ -91,15 +91,6 @@ def history(subject: str, at: Period | None, since: Period | None, until: Period
             note(gap["detail"])
     if not rows and not document["address"] and _POD_NAME.fullmatch(subject):
         note(f"for a pod or Service, use: weaveipam history NAMESPACE/{subject}")
-
-
-def _entry_rows(entry: responses.HistoryEntry) -> list[Row]:
-    """Returns a row for each address, with the name of its Service, if any, in place of the key."""
-    labels = entry["allocation"]["labels"]
-    service = {}
-    if "namespace" in labels and "service" in labels:
-        service["pod_or_key"] = f"{labels['namespace']}/{labels['service']}"
-    return [{**entry, **row, **service} for row in allocation_rows([entry["allocation"]])]
 
 
 def _known_since(members: Sequence[responses.MemberHistory]) -> str:

@@ -60,7 +60,7 @@ KUBECTL_SWITCHES = frozenset(
 SHORT_OPTIONS = {"-n": "--namespace", "-s": "--server", "-v": "--v"}
 COMMANDS_WITH_OPTION = {
     "--cluster": {"netbox"},
-    "--namespace": {"allocations", "controller", "fill", "idle-names"},
+    "--namespace": {"allocations", "controller", "describe", "fill", "idle-names"},
     "--node": {"allocations", "backup", "import", "release"},
 }
 """

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from weaveipam.cli.allocations import point_to_describe
 from weaveipam.cli.common import (
     Failure,
     Refused,
@@ -201,6 +202,7 @@ def show(*, name: str) -> None:
         raise Failure(f"no-such-pool: there is no pool {name}. To list the pools: weaveipam pools")
     counted = with_counts(matches, read_cluster_counts())
     emit(counted[0], Table(POOL_COLUMNS, cluster_rows(counted)), *node_tables(counted))
+    point_to_describe("pool", name)
 
 
 def _change(call: api.Call[responses.PoolChanged]) -> None:

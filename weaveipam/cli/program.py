@@ -37,6 +37,7 @@ COMMANDS: Mapping[str, tuple[str, str]] = {
         "Run the Kubernetes controller for nodes, pools, Services, machines and network instances.",
     ),
     "demo": ("demo", "Run a three-node cluster through a network partition."),
+    "describe": ("describe", "Show all about a pool, Service, pod, node, address, claim, container or key."),
     "docker": ("docker", "Run the Docker IPAM driver."),
     "events": ("events", "Show this daemon's recent events about members, pools and addresses."),
     "fill": ("fill", "Allocate addresses for the claims in manifests, and write them into the files."),
@@ -47,7 +48,7 @@ COMMANDS: Mapping[str, tuple[str, str]] = {
     "join": ("leave", "Rejoin the cluster after a leave."),
     "keyring": ("keyring", "Manage the keys that encrypt gossip between daemons."),
     "leave": ("leave", "Leave the cluster permanently, and stop the daemon."),
-    "lookup": ("allocations", "Look up an allocation by address, key or pod."),
+    "lookup": ("allocations", "Look up an allocation by address, key, pod or Service."),
     "members": ("status", "List the cluster's members, as seen by this daemon."),
     "netbox": ("netbox", "Get address blocks from NetBox, and record allocations in it."),
     "network": ("network", "Create, delete and list networks."),
@@ -77,8 +78,8 @@ ALIASES: Mapping[str, str] = {"nodes": "members", "peers": "members"}
 """Alternative names that users tend to try, mapped to the real command, whose help mentions them."""
 SECTIONS: Mapping[str, str] = {
     "Inspect the cluster": (
-        "status check members pools lookup allocations announcements history events conflicts ring ui "
-        "support-bundle"
+        "status check describe members pools lookup allocations announcements history events conflicts ring "
+        "ui support-bundle"
     ),
     "Allocate addresses": "allocate claim release idle-names fill import",
     "Manage the cluster": "pool network peer leave join backup restored keyring token config reload",

@@ -180,6 +180,11 @@ def lookup(subject: str, network: str | None) -> Call[responses.ClusterFinding]:
     return _call("GET", "cluster", "lookup", subject, network=network)
 
 
+def describe(name: str, kind: str | None, *, in_full: bool = False) -> Call[responses.Description]:
+    """Describes the thing with a name, or lists the matches."""
+    return _call("GET", "cluster", "describe", name, kind=kind, all=query_flag(in_full))
+
+
 def history(
     subject: str, *, at: str | None = None, until: str | None = None, local: bool = False
 ) -> Call[responses.History]:

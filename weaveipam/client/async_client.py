@@ -147,6 +147,7 @@ class AsyncClient:
     claim = method_of(operations.claim)
     release = method_of(operations.release)
     lookup = method_of(operations.lookup)
+    describe = method_of(operations.describe)
     history = method_of(operations.history)
     allocations = _make_method(operations.allocations, _list, "AsyncGenerator[Allocation]")
     watch = _make_method(watch, _follow, "AsyncGenerator[Change]")

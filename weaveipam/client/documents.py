@@ -19,6 +19,8 @@ Seconds for which a Service address must stay unannounced before this is reporte
 
 A failover or a restart takes less time.
 """
+SUBJECT_KINDS = ("pool", "service", "pod", "node", "address", "claim", "container", "key")
+"""The kinds of things that `/v1/cluster/describe` describes."""
 ALL_POOLS = "0"
 """The initial position in the feed of pool changes. Pass it as `after` to get every pool."""
 

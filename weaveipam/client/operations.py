@@ -284,6 +284,26 @@ def lookup(
     return local_call
 
 
+def describe(
+    name: str | IPAddress, *, kind: str | None = None, full: bool = False, wait: float | None = None
+) -> Call[responses.Description]:
+    """
+    Returns what `weaveipam describe -o json` prints, as a typed dictionary.
+
+    Args:
+        name: An IP address, or the name of a pool, Service, pod, node, claim, container or key. If several
+            things match, the result has no `subject`, and lists them in `matches`.
+        kind: What the name refers to, such as `service` or `pool`. Defaults to anything.
+        full: Whether to return long lists in full.
+        wait: Seconds that the daemon waits for other daemons to respond. Defaults to 2.
+
+    Raises:
+        NotFoundError: nothing has that name.
+    """
+    query = {"kind": kind, "all": query_flag(full)}
+    return call(lambda response: response, "GET", "cluster", "describe", str(name), wait=wait, **query)
+
+
 def history(
     subject: str | IPAddress,
     *,

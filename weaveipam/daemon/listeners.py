@@ -30,11 +30,12 @@ from weaveipam.daemon.http.announcements import ANNOUNCEMENTS, PREVIEW
 from weaveipam.daemon.http.application import application, serve
 from weaveipam.daemon.http.changes import CHANGES, POOL_CHANGES
 from weaveipam.daemon.http.check import FINDINGS, report_routes
+from weaveipam.daemon.http.describe.report import WORKLOADS
 from weaveipam.daemon.http.events import EVENTS
+from weaveipam.daemon.http.holders import ELECTION
 from weaveipam.daemon.http.pods import FIND_PODS
 from weaveipam.daemon.http.replies import WARN_OF_HOLDER, WarnOfHolder
 from weaveipam.daemon.http.routes import CHANGE_WAITER
-from weaveipam.daemon.http.service_usage import SERVICE_ADDRESSES
 from weaveipam.daemon.http.tls import Certificate
 from weaveipam.daemon.http.tokens import Tokens
 from weaveipam.daemon.keyring import KeyringEditor
@@ -82,7 +83,8 @@ class Backend(NamedTuple):
         app[POOL_CHANGES] = self.driver.pool_changes
         if self.kubernetes.election is not None:
             app[ANNOUNCEMENTS] = self.kubernetes.election.poll
-            app[SERVICE_ADDRESSES] = self.kubernetes.election.addresses
+        app[ELECTION] = self.kubernetes.election
+        app[WORKLOADS] = self.kubernetes.workloads
         app[PREVIEW] = self.kubernetes.preview
         app[FIND_PODS] = self.kubernetes.find_pods
         app[FINDINGS] = self.findings

@@ -15,9 +15,6 @@ from dataclasses import dataclass, field
 from ring.address import Family
 from weaveipam.errors import WeaveipamError
 
-SHARING_LABEL = "weaveipam.io/sharing-key"
-"""The label on an allocation that several Services share. Its value is their sharing key."""
-
 
 class ManagerError(WeaveipamError):
     """A call to the address manager failed. The message gives the reason and the remedy."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -17,6 +18,9 @@ NETWORK_STATUS = "k8s.v1.cni.cncf.io/network-status"
 
 TERMINAL_PHASES = ("Succeeded", "Failed")
 """The phases in which a pod's status still shows addresses that the pod no longer has."""
+
+_REQUESTS = ("weaveipam.io/addresses", "cni.projectcalico.org/ipAddrs", "ipam.antrea.io/pod-ips", NETWORKS)
+_ADDRESS = re.compile(r"[0-9a-fA-F:.]+")
 
 
 class PodAddress(NamedTuple):
@@ -50,6 +54,12 @@ def may_have_sandbox(pod: Object) -> bool:
     restarts = has_sandbox == "True" and (pod.get("spec") or {}).get("restartPolicy") == "Always"
     is_ending = status.get("phase") in TERMINAL_PHASES or (has_exited and not restarts)
     return has_sandbox != "False" and not is_ending
+
+
+def requested_addresses(pod: Object) -> list[str]:
+    """Returns the text that looks like addresses in the annotations with which pods request static IPs."""
+    annotations = pod["metadata"].get("annotations") or {}
+    return _ADDRESS.findall(" ".join(text for key, text in annotations.items() if key.endswith(_REQUESTS)))
 
 
 def addresses_of(pod: Object) -> list[PodAddress]:

@@ -27,8 +27,8 @@ from weaveipam.cli.program import program
 from weaveipam.client import internal_client
 from weaveipam.config.netbox import load_netbox
 from weaveipam.core.protocol.findings import Problem
+from weaveipam.core.protocol.keys import SHARING_LABEL
 from weaveipam.core.protocol.reports import Level
-from weaveipam.integrations.address_manager import SHARING_LABEL
 from weaveipam.integrations.grpc.purelb_store import SHARES_RANGE
 from weaveipam.integrations.netbox.client import BATCH, NetBox
 from weaveipam.integrations.netbox.main import Synchronizer

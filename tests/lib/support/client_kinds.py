@@ -127,25 +127,8 @@ class ClientKind:
     @asynccontextmanager
     async def running(cls, cluster: PodCluster) -> AsyncIterator[Self]:
         """Installs and starts what the clients need. The cluster must have its controller's objects."""
-        (daemon,), controllers = cluster.daemons.values(), (pools.register, *cls.controllers)
-        async with AsyncExitStack() as stack:
-            admin, own = [
-                await stack.enter_async_context(Client(from_kubeconfig([path])))
-                for path in (cluster.kubeconfig, cluster.directory / "controller.conf")
-            ]
-            await admin.create(NAMESPACES, {"metadata": {"name": TENANT}})
-            await define(admin, *cls.crds)
-            await apply(admin, *(DEPLOY / manifest for manifest in cls.manifests))
-            run = await stack.enter_async_context(
-                managing(own, lambda manager: [register(manager) for register in controllers], daemon.socket)
-            )
-
-            async def all_run() -> bool:
-                return len(run.manager.controllers) == len(controllers)
-
-            await run.hasten(all_run)
-            clients = cls(Rig(admin, daemon, run))
-            await clients.start_server(stack)
+        async with running_clients(cluster, [cls]) as (clients,):
+            assert isinstance(clients, cls)
             yield clients
 
     async def start_server(self, stack: AsyncExitStack) -> None:
@@ -182,6 +165,35 @@ class ClientKind:
     async def call(self, request: Request) -> str:
         """Makes one attempt, and returns the address. It is empty if the request is rejected."""
         raise NotImplementedError
+
+
+@asynccontextmanager
+async def running_clients(
+    cluster: PodCluster, kinds: Sequence[type[ClientKind]]
+) -> AsyncIterator[list[ClientKind]]:
+    """Runs several kinds of client, which share the first daemon and one controller."""
+    daemon = next(iter(cluster.daemons.values()))
+    controllers = [pools.register, *dict.fromkeys(each for kind in kinds for each in kind.controllers)]
+    async with AsyncExitStack() as stack:
+        admin, own = [
+            await stack.enter_async_context(Client(from_kubeconfig([path])))
+            for path in (cluster.kubeconfig, cluster.directory / "controller.conf")
+        ]
+        await admin.create(NAMESPACES, {"metadata": {"name": TENANT}})
+        await define(admin, *(each for kind in kinds for each in kind.crds))
+        await apply(admin, *dict.fromkeys(DEPLOY / each for kind in kinds for each in kind.manifests))
+        run = await stack.enter_async_context(
+            managing(own, lambda manager: [register(manager) for register in controllers], daemon.socket)
+        )
+
+        async def all_run() -> bool:
+            return len(run.manager.controllers) == len(controllers)
+
+        await run.hasten(all_run)
+        clients = [kind(Rig(admin, daemon, run)) for kind in kinds]
+        for each in clients:
+            await each.start_server(stack)
+        yield clients
 
 
 class Pods(ClientKind):
@@ -368,6 +380,20 @@ class Containers(ClientKind):
         fields = {"PoolID": self._networks[lot], "Options": {NAME_OPTION: request.name}}
         fields |= request.pick(named={}, static={"Address": lot.last})
         return str((await _post(socket, "/IpamDriver.RequestAddress", fields)).get("Address", ""))
+
+
+CLIENTS: dict[str, type[ClientKind]] = {
+    "Pod": Pods,
+    "NAD": Attachments,
+    "Service": Services,
+    "Service group": GroupServices,
+    "Machine claim": MachineClaims,
+    "Network instance": InstanceClaims,
+    "gRPC": GrpcCalls,
+    "Docker": Containers,
+    "HTTP": HttpCalls,
+}
+"""The kinds of client, by their column in the table of docs/shared-cluster.md."""
 
 
 def _annotations(request: Request) -> Object:

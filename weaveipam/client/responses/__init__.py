@@ -9,6 +9,7 @@ from weaveipam.client.responses.allocations import *  # noqa: F403 - avoids repe
 from weaveipam.client.responses.cluster import *  # noqa: F403 - avoids repeating every name
 from weaveipam.client.responses.common import *  # noqa: F403 - avoids repeating every name
 from weaveipam.client.responses.configuration import *  # noqa: F403 - avoids repeating every name
+from weaveipam.client.responses.descriptions import *  # noqa: F403 - avoids repeating every name
 from weaveipam.client.responses.members import *  # noqa: F403 - avoids repeating every name
 from weaveipam.client.responses.pools import *  # noqa: F403 - avoids repeating every name
 from weaveipam.client.responses.routing import *  # noqa: F403 - avoids repeating every name

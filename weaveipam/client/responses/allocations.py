@@ -62,6 +62,10 @@ class Allocation(TypedDict):
     """The daemon that holds the allocation. Omitted for local allocations, except under `/v1/cluster`."""
     node_incarnation: NotRequired[str]
     """The daemon's incarnation number, as 16 hexadecimal digits."""
+    services: NotRequired[list[str]]
+    """In a lookup or a history, the Services that use the addresses now, as `NAMESPACE/NAME`."""
+    announced_by: NotRequired[list[str]]
+    """With `services`, the nodes that announce the address. Omitted if this daemon does not know them."""
 
 
 class Released(TypedDict):

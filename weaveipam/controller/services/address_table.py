@@ -27,7 +27,7 @@ from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.services import topics
 from weaveipam.controller.services.service import Service
 from weaveipam.controller.services.sources import AddressSource, Subrange
-from weaveipam.integrations.address_manager import SHARING_LABEL
+from weaveipam.core.protocol.keys import SHARING_LABEL
 from weaveipam.kube.informer import Key
 from weaveipam.kube.workqueue import Topic
 
@@ -52,11 +52,12 @@ def labels_for(service: Service) -> dict[str, str]:
     """
     Returns the labels for the allocation of a Service's address.
 
-    Labels are immutable, so a shared address is labelled with its sharing key instead of a Service.
+    Labels are immutable, so a shared address keeps the name of the first Service that had it.
     """
+    labels = {"namespace": service.key[0], "service": service.key[1]}
     if key := service.sharing_key:
-        return {SHARING_LABEL: (key if key.isprintable() else quote(key))[:SHARING_CHARACTERS_MAX]}
-    return {"namespace": service.key[0], "service": service.key[1]}
+        labels[SHARING_LABEL] = (key if key.isprintable() else quote(key))[:SHARING_CHARACTERS_MAX]
+    return labels
 
 
 class Interests:

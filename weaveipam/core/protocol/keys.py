@@ -176,6 +176,44 @@ def workload_name(key: str, labels: Mapping[str, str]) -> str:
     return key
 
 
+SHARING_LABEL = "weaveipam.io/sharing-key"
+"""The label on an allocation that several Services share. Its value is their sharing key."""
+SHARE_OF_LABEL = "weaveipam.io/share-of"
+"""The label by which a Service of PureLB refers to the key of the address that it shares."""
+OWNER_NAME_LABEL = "weaveipam.io/owner-name"
+"""The label with the name of a network instance's claim."""
+
+
+class User(NamedTuple):
+    """What uses an allocation, by the name that people know."""
+
+    kind: str
+    """`pod`, `service`, `claim`, `container` or `key`."""
+    name: str
+
+
+_CLAIM_KEY = re.compile(
+    rf"(?:claim/[^/]+/|plan/\w+/|(?:{IDLE_NAME_PREFIX}|{SHARED}){CLAIM})(?P<name>[^/]+/[^/]+)"
+)
+"""Matches the keys of machine claims, of the claims of network instances, and of IPAMClaims."""
+
+
+def user_of(key: str, labels: Mapping[str, str]) -> User:
+    """
+    Returns what uses an allocation. Of the Services that share one, this is the first that had it.
+
+    >>> user_of("claim/metal3/lab/host-1", {})
+    User(kind='claim', name='lab/host-1')
+    """
+    if (name := workload_name(key, labels)) != key:
+        return User("pod" if "namespace" in labels and "pod" in labels else "container", name)
+    if "namespace" in labels and "service" in labels:
+        return User("service", f"{labels['namespace']}/{labels['service']}")
+    if claim := _CLAIM_KEY.fullmatch(key):
+        return User("claim", claim["name"])
+    return User("key", key)
+
+
 OWN_PREFIXES = (
     GATEWAY,
     SHARED,

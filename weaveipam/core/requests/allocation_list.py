@@ -124,13 +124,14 @@ def present_entries(allocations: AllocationTable, query: GetHistory) -> tuple[Hi
 
 
 def _search_by_name(allocations: AllocationTable, name: str) -> list[Allocation]:
-    """Returns the allocations of a pod, Service or container, possibly with duplicates. Scans all of them."""
+    """Returns the allocations of a user, possibly with duplicates. Scans all of them."""
     candidates = allocations.with_labels((), None)
     if name != DOCKER_DYNAMIC:
         values = {name, name.partition("/")[2]}
-        # Filter by label values first, because that is much faster than `search_terms`.
+        # Filter by label values and keys first, because that is much faster than `search_terms`.
         candidates = [
-            allocation for allocation in candidates for _, text in allocation.labels if text in values
+            *(allocation for allocation in candidates for _, text in allocation.labels if text in values),
+            *(allocation for allocation in candidates if allocation.key.endswith(name)),
         ]
     return [allocation for allocation in candidates if name in search_terms(allocation)]
 

@@ -82,11 +82,11 @@ class Findings:
         """Adds the findings of the local sources to those of the routes process."""
         known = {(it.kind, it.subject) for it in network.findings}
         others = (it for source in self._sources for it in source() if (it.kind, it.subject) not in known)
-        return replace(network, findings=self._unacknowledged((*network.findings, *others)))
+        return replace(network, findings=self.unacknowledged((*network.findings, *others)))
 
     async def scan(self, *, cached: bool = False) -> Sequence[ClusterProblem]:
         """Returns the findings about Kubernetes. With `cached`, a recent result is sufficient."""
-        problems = self._unacknowledged(await self.cluster.scan(cached=cached))
+        problems = self.unacknowledged(await self.cluster.scan(cached=cached))
         return without_symptoms(problems, problems)
 
     async def check(self, ask: Ask) -> Response:
@@ -114,7 +114,8 @@ class Findings:
     def scan_for_metrics(self) -> Sequence[Problem] | None:
         """Returns the known findings about Kubernetes, or None if this daemon does not export them."""
         problems = self.cluster.scan_for_metrics()
-        return None if problems is None else self._unacknowledged(problems)
+        return None if problems is None else self.unacknowledged(problems)
 
-    def _unacknowledged(self, problems: Iterable[P]) -> tuple[P, ...]:
+    def unacknowledged(self, problems: Iterable[P]) -> tuple[P, ...]:
+        """Returns the problems that the option `acknowledged_findings` does not hide."""
         return tuple(it for it in problems if not is_acknowledged(self._acknowledged(), it.kind, it.subject))

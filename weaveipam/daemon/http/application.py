@@ -50,6 +50,7 @@ from weaveipam.daemon.http.connections import (
     LogSink,
     track_activity,
 )
+from weaveipam.daemon.http.describe.route import routes as describe_routes
 from weaveipam.daemon.http.documents import problem, response_document
 from weaveipam.daemon.http.events import routes as event_routes
 from weaveipam.daemon.http.fields import Fields
@@ -186,6 +187,7 @@ def _common_routes(ask: Ask, metrics: Metrics) -> list[web.RouteDef]:
         *pool_routes(ask),
         *check_routes(ask),
         *cluster_routes(ask),
+        *describe_routes(ask),
         *release_routes(ask),
         *backup_routes(ask),
         *pledge_routes(ask),

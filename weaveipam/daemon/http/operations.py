@@ -135,10 +135,27 @@ _ALLOCATIONS = {
     ),
 }
 _CLUSTER = {
+    "describe": Operation(
+        "GET /v1/cluster/describe/{name:.+}",
+        responses.Description,
+        "Describe a pool, Service, pod, node, address, claim, container or key, with its findings.",
+        {
+            "kind": parameters.KIND,
+            "all": flag("Whether to return long lists in full."),
+            "cached": flag("Whether recent findings are sufficient, which spares the API server."),
+            **_MEMBERS,
+        },
+        variables={
+            "name": schema.KEY.with_description(
+                f"A name, an address, or a part of a name. The namespace is optional. {_SLASHES}"
+            )
+        },
+        refusals=(404,),
+    ),
     "look_up_in_cluster": Operation(
         "GET /v1/cluster/lookup/{subject:.+}",
         responses.ClusterFinding,
-        "Look up an address, a key or a pod on all members.",
+        "Look up an address, a key, a pod, a Service, a claim or a container on all members.",
         {
             "network": schema.NETWORK.with_description(
                 "The network. Default: all networks for a key, otherwise `default`."
@@ -147,7 +164,7 @@ _CLUSTER = {
         },
         variables={
             "subject": schema.KEY.with_description(
-                f"An address, a key, `NAMESPACE/POD`, or a container's name. {_SLASHES}"
+                f"An address, a key, `NAMESPACE/NAME`, or a container's name. {_SLASHES}"
             )
         },
         refusals=(404,),

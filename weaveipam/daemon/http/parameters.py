@@ -8,7 +8,7 @@ from datetime import datetime
 from ipaddress import ip_interface, ip_network
 
 from ring.address import Family
-from weaveipam.client.documents import MEMBERS_WAIT_S
+from weaveipam.client.documents import MEMBERS_WAIT_S, SUBJECT_KINDS
 from weaveipam.core.protocol.node_profile import Link
 from weaveipam.core.protocol.values import NAME_CHARACTERS_MAX
 from weaveipam.daemon.http.fields import Field, Fields, flag, line, seconds, text
@@ -26,6 +26,12 @@ def _parse_family(query: Fields, name: str) -> Family:
     if query.get(name) not in {"4", "6"}:
         query.reject_value(name, "4 or 6")
     return Family(int(query.get(name)))
+
+
+def _parse_kind(query: Fields, name: str) -> str:
+    if query.get(name) not in SUBJECT_KINDS:
+        query.reject_value(name, f"one of {', '.join(SUBJECT_KINDS)}")
+    return query.text(name)
 
 
 def _parse_event_id(query: Fields, name: str) -> int:
@@ -89,6 +95,9 @@ EVENT_ID = Field(
 )
 TIME = Field("A time.", {"type": "string", "format": "date-time"}, _parse_time)
 FAMILY = Field("Return only this IP family.", {"type": "integer", "enum": [*map(int, Family)]}, _parse_family)
+KIND = Field(
+    "What the name refers to. Default: anything.", {"type": "string", "enum": [*SUBJECT_KINDS]}, _parse_kind
+)
 POOL_NAMES = Field(
     "Comma-separated pool names. Default: all pools that can be routed.",
     {"type": "string", "minLength": 1},

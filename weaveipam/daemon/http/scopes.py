@@ -19,6 +19,7 @@ READ_OPERATIONS = frozenset(
         "audit_cluster",
         "check",
         "check_cluster",
+        "describe",
         "follow_allocations",
         "follow_pools",
         "follow_routes",

@@ -8,7 +8,7 @@ The controller assigns a silent member's addresses to Services through the ledge
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from aiohttp import web
@@ -20,10 +20,8 @@ from weaveipam.core.protocol.requests.pledges import GetPledge, Pledge
 from weaveipam.core.protocol.requests.remote import AskMembers, MemberResponses
 from weaveipam.core.protocol.requests.status import GetServicePools, ServicePools
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool
+from weaveipam.daemon.http.holders import ELECTION
 from weaveipam.daemon.http.replies import expect_response
-
-SERVICE_ADDRESSES: web.AppKey[Callable[[], Collection[str] | None]] = web.AppKey("service addresses")
-"""Returns the addresses of all Services, or None if they are unknown. Absent without Kubernetes."""
 
 
 class ServiceUsage(NamedTuple):
@@ -58,7 +56,8 @@ async def read_service_usage(
     app: web.Application, ask: Ask, reports: MemberResponses, wait_s: float
 ) -> ServiceUsage:
     """Returns what completes the usage in `reports`, which is nothing if all members have responded."""
-    if not reports.silent or SERVICE_ADDRESSES not in app or (texts := app[SERVICE_ADDRESSES]()) is None:
+    election = app.get(ELECTION)
+    if not reports.silent or election is None or (texts := election.addresses()) is None:
         return ServiceUsage()
     listed = await expect_response(ask, GetServicePools(with_groups=True), ServicePools)
     pools = {pool.name: pool for pool in listed.pools if pool.network == DEFAULT_NETWORK}

@@ -32,6 +32,7 @@ from weaveipam.daemon.kubernetes.services.election_loop import ElectionLoop
 from weaveipam.daemon.kubernetes.services.host_ports import host_port_conflicts
 from weaveipam.daemon.kubernetes.services.preview import preview
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
+from weaveipam.daemon.kubernetes.workloads import WorkloadReader
 from weaveipam.daemon.reload import Reloader
 from weaveipam.daemon.tasks import Work, run_in_background
 from weaveipam.daemon.transport.advertise import AdvertisedEndpoint
@@ -63,6 +64,7 @@ class KubernetesParts(NamedTuple):
     hand_over: Callable[[], Awaitable[None]] | None = None
     """Delays a requested exit while Service addresses move away."""
     find_pods: Callable[[str, Collection[str], float], Awaitable[list[str]]] | None = None
+    workloads: WorkloadReader | None = None
 
 
 def _calico_detections(node: NodeWatch, pods: PodCache) -> list[CalicoDetection] | None:
@@ -151,4 +153,5 @@ async def start_kubernetes(
         partial(preview, client, services.read_view),
         services.hand_over,
         PodLocator(client).find,
+        WorkloadReader(client),
     )

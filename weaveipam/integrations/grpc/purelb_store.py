@@ -23,15 +23,13 @@ from weakref import WeakValueDictionary
 
 from ring.address import Family
 from weaveipam.client.errors import DaemonError, RefusedError
+from weaveipam.core.protocol.keys import SHARE_OF_LABEL, SHARING_LABEL
 from weaveipam.core.protocol.refusals import Reason
-from weaveipam.integrations.address_manager import SHARING_LABEL
 from weaveipam.integrations.grpc.keys import Keys
 
 T = TypeVar("T")
 
 MANAGED = {"weaveipam.io/managed-by": "grpc"}
-SHARE_OF = "weaveipam.io/share-of"
-"""The label that marks a share. Its value is the key of the shared address."""
 SHARES_POOL = "grpc-shares"
 SHARES_RANGE = "100:0:0:1::/64"
 """The IPv6 dummy prefix, which no host uses."""
@@ -133,7 +131,7 @@ class ServiceStore:
             )
             labels = {SHARING_LABEL: sharing_key, **MANAGED}
             await keys.allocate(
-                holder.key(family), {**holder.labels, **labels, SHARE_OF: shared}, pool=shares
+                holder.key(family), {**holder.labels, **labels, SHARE_OF_LABEL: shared}, pool=shares
             )
             return await keys.allocate(shared, labels, keys.pool, address or family)
 
@@ -154,16 +152,16 @@ class ServiceStore:
         entry = await keys.find(holder.key(family))
         if entry is None:
             return
-        if SHARE_OF not in entry.labels:
+        if SHARE_OF_LABEL not in entry.labels:
             if address in {None, entry.address}:
                 await keys.release(entry)
             return
         async with self._lock("sharing", keys.pool, entry.labels[SHARING_LABEL]):
-            shared = await keys.find(entry.labels[SHARE_OF])
+            shared = await keys.find(entry.labels[SHARE_OF_LABEL])
             if shared is not None:
                 if address not in {None, shared.address}:
                     return
-                if await keys.find_other(SHARE_OF, shared.key, except_key=entry.key) is None:
+                if await keys.find_other(SHARE_OF_LABEL, shared.key, except_key=entry.key) is None:
                     await keys.release(shared)
             await keys.release(entry)
 
@@ -174,8 +172,8 @@ class ServiceStore:
 async def _address(holder: PoolService, family: Family) -> str | None:
     """Returns the Service's address of one family, whether exclusive or shared, or None."""
     entry = await holder.keys.find(holder.key(family))
-    if entry is not None and SHARE_OF in entry.labels:
-        entry = await holder.keys.find(entry.labels[SHARE_OF])
+    if entry is not None and SHARE_OF_LABEL in entry.labels:
+        entry = await holder.keys.find(entry.labels[SHARE_OF_LABEL])
     return entry.address if entry else None
 
 

@@ -18,7 +18,7 @@ from weaveipam.client.errors import IncompleteError
 from weaveipam.client.internal_client import InternalClient
 from weaveipam.client.results import Allocation
 from weaveipam.config.netbox import NetBoxConfig
-from weaveipam.integrations.address_manager import SHARING_LABEL
+from weaveipam.core.protocol.keys import SHARING_LABEL
 from weaveipam.integrations.netbox.client import ADDRESSES, PREFIXES, Record
 from weaveipam.integrations.netbox.marks import Mark, vrf_of
 

@@ -12,6 +12,7 @@ from typing import Annotated, NamedTuple
 
 from ring.address import Family
 from ring.limits import Address, Between
+from weaveipam.core.protocol.keys import user_of
 from weaveipam.core.protocol.values import GUEST_LABEL, LABELS_MAX, UNCONFIRMED, Allocation, Endpoint
 
 ENDED_MAX = 100
@@ -110,15 +111,11 @@ def user_names(allocation: Allocation) -> set[str]:
     """
     Returns the names by which an allocation's user is known.
 
-    These are the key, the `NAMESPACE/NAME` of a pod or Service, and the name and MAC address of a container.
+    These are the key, the name from `user_of`, and the name and MAC address of a container.
     """
     labels = dict(allocation.labels)
-    names = {allocation.key, *filter(None, map(labels.get, (CONTAINER_LABEL, MAC_LABEL)))}
-    if "namespace" in labels:
-        names.update(f"{labels['namespace']}/{labels[kind]}" for kind in ("pod", "service") if kind in labels)
-    elif "pod" in labels:  # Podman passes the container's name as the pod name
-        names.add(labels["pod"])
-    return names
+    aliases = filter(None, map(labels.get, (CONTAINER_LABEL, MAC_LABEL)))
+    return {allocation.key, user_of(allocation.key, labels).name, *aliases}
 
 
 def search_terms(allocation: Allocation) -> set[str]:

@@ -8,6 +8,7 @@ the API server, and happens only in the namespaces of pods that have been waitin
 from __future__ import annotations
 
 import asyncio
+import math
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
@@ -117,6 +118,17 @@ async def read_stuck(client: Client, daemons: Object | None, failing_s: float = 
     return sorted(stuck)
 
 
+async def read_failure(client: Client, pod: Object) -> tuple[str, str] | None:
+    """Returns the kubelet's current error about a pod's sandbox and its remedy. API errors propagate."""
+    if not pod["spec"].get("nodeName") or not (waiting := _if_waiting(pod)):
+        return None
+    fields = f"involvedObject.uid={waiting['uid']},source=kubelet"
+    listing = await client.listing(EVENTS, waiting["namespace"], fields=fields, keep=_reduce_event)
+    if not (message := _lasting_failure([item["event"] for item in listing.items], -math.inf)):
+        return None
+    return _quote(message), _advise(message, waiting["node"], client.access.namespace)
+
+
 def _current_events(events: Sequence[_Event], node: NodeState) -> Sequence[_Event]:
     """Returns a pod's events without those that are outdated, or expected while the node's daemon starts."""
     if node.pod.phase is Phase.STARTING or node.host not in {Host.RUNNING, Host.UNKNOWN}:
@@ -170,11 +182,9 @@ def findings(
         if not stuck_nodes.isdisjoint(finding.nodes):
             yield ClusterProblem(POD_STUCK, "Pods have no network.", causes=(Reference(finding.kind),))
     for pods in _most_frequent(pod for pod in stuck if pod.node not in explained_nodes):
-        advice = _advise(pods[0].message, min(pod.node for pod in pods), namespace)
-        yield _describe(POD_STUCK, pods, advice)
+        yield _describe(POD_STUCK, pods, namespace)
     for pods in _most_frequent(rejected):
-        advice = "Correct the annotations or the NetworkAttachmentDefinition, or create what they refer to."
-        yield _describe(POD_REJECTED, pods, advice)
+        yield _describe(POD_REJECTED, pods, namespace)
 
 
 def _most_frequent(pods: Iterable[StuckPod]) -> list[list[StuckPod]]:
@@ -187,18 +197,24 @@ def _most_frequent(pods: Iterable[StuckPod]) -> list[list[StuckPod]]:
     return sorted(groups.values(), key=len, reverse=True)[:FINDINGS_MAX]
 
 
-def _describe(kind: str, pods: Sequence[StuckPod], advice: str) -> ClusterProblem:
+def _describe(kind: str, pods: Sequence[StuckPod], namespace: str) -> ClusterProblem:
     """Returns the finding for pods that have the same error."""
     names, nodes = listed([pod.name for pod in pods]), tuple(sorted({pod.node for pod in pods}))
     subject = f"Pods {names} have" if pods[1:] else f"Pod {names} has"
-    message = one_line(pods[0].message[-_MESSAGE_CHARACTERS_MAX:], _MESSAGE_CHARACTERS_MAX)
+    message, advice = _quote(pods[0].message), _advise(pods[0].message, nodes[0], namespace)
     cause = f"{subject} had no network for over a minute, on {listed(nodes)}. The kubelet says: {message}"
     causes = () if _NO_PLUGIN.search(pods[0].message) else (Reference(REQUESTS_REFUSED),)
     return ClusterProblem(kind, cause, nodes=nodes, causes=causes).with_advice(advice)
 
 
+def _quote(message: str) -> str:
+    return one_line(message[-_MESSAGE_CHARACTERS_MAX:], _MESSAGE_CHARACTERS_MAX)
+
+
 def _advise(message: str, node: str, namespace: str) -> str:
     """Returns the remedy for a kubelet's error."""
+    if _BLAMES_MANIFEST.search(message):
+        return "Correct the annotations or the NetworkAttachmentDefinition, or create what they refer to."
     if plugin := _other_plugin(message):
         return (
             f"Repair or reinstall the CNI plugin {plugin}, which is not part of weaveipam. If it is a "

@@ -87,26 +87,34 @@ class ServiceProblems(NamedTuple):
 async def read_problems(client: Client, deletion_s: float = DELETION_S) -> ServiceProblems:
     """Returns the problems of all Services, which it lists once. API client errors propagate."""
     settings = await get_or_none(client, CONFIG_MAPS, SETTINGS, client.access.namespace)
-    classes = {CLASSES[0]} if settings is None else served_classes(settings.get("data") or {})
 
     def keep(item: Object) -> Object:
-        metadata, spec, condition = item["metadata"], item["spec"], condition_of(item, ASSIGNED)
-        is_ours = spec.get("type") == "LoadBalancer" and spec.get("loadBalancerClass", "") in classes
-        has_address = ((item.get("status") or {}).get("loadBalancer") or {}).get("ingress")
-        is_assigned = has_address and condition.get("reason") not in _WRITTEN_BY_OTHERS
-        if not is_ours:
-            return {}
-        if is_assigned or "deletionTimestamp" in metadata:
-            warning = _warning(item, deletion_s)
-            return {"warning": warning} if warning else {}
-        why = (condition["reason"], condition["message"]) if condition.get("status") == "False" else ()
-        name, pending_s = f"{metadata['namespace']}/{metadata['name']}", min(age_s(item), age_s(settings))
-        return {"pending": Pending(name, pending_s, settings is not None, *why)}
+        problem = problem_of(item, settings, deletion_s) if is_ours(item, settings) else None
+        return {"problem": problem} if problem else {}
 
-    items = await list_load_balancers(client, keep)
-    pending = sorted(item["pending"] for item in items if "pending" in item)
-    warnings = sorted((item["warning"] for item in items if "warning" in item), key=attrgetter("subject"))
+    problems = [item["problem"] for item in await list_load_balancers(client, keep)]
+    pending = sorted(it for it in problems if isinstance(it, Pending))
+    warnings = sorted((it for it in problems if isinstance(it, ClusterProblem)), key=attrgetter("subject"))
     return ServiceProblems(pending, list(_summarize(warnings)))
+
+
+def is_ours(item: Object, settings: Object | None) -> bool:
+    """Returns whether weaveipam should serve a Service, given the ConfigMap `SETTINGS` if that exists."""
+    classes = {CLASSES[0]} if settings is None else served_classes(settings.get("data") or {})
+    return item["spec"].get("type") == "LoadBalancer" and item["spec"].get("loadBalancerClass", "") in classes
+
+
+def problem_of(
+    item: Object, settings: Object | None, deletion_s: float = DELETION_S
+) -> Pending | ClusterProblem | None:
+    """Returns why a Service of ours is pending, or the warning about it, or None if it has neither."""
+    metadata, condition = item["metadata"], condition_of(item, ASSIGNED)
+    has_address = ((item.get("status") or {}).get("loadBalancer") or {}).get("ingress")
+    if (has_address and condition.get("reason") not in _WRITTEN_BY_OTHERS) or "deletionTimestamp" in metadata:
+        return _warning(item, deletion_s)
+    why = (condition["reason"], condition["message"]) if condition.get("status") == "False" else ()
+    name, pending_s = f"{metadata['namespace']}/{metadata['name']}", min(age_s(item), age_s(settings))
+    return Pending(name, pending_s, settings is not None, *why)
 
 
 def _warning(item: Object, deletion_s: float) -> ClusterProblem | None:

@@ -61,6 +61,11 @@ class AnnouncementTable:
         """Whether the entries are the result of an election."""
         return self._summary.known
 
+    @property
+    def why(self) -> str:
+        """Why the entries are unknown or may be outdated. Empty if they are current."""
+        return self._summary.why
+
     def outages(self) -> list[responses.Announcement] | None:
         """Returns the addresses for which `is_outage` is true, or None if the addresses are unknown."""
         if not self._summary.known:

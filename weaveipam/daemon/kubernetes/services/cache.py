@@ -94,6 +94,8 @@ class ServiceCache:
         """The announced Services without their endpoints, by name. None until they are listed."""
         self._uids: dict[str, str] = {}
         """The UID of each announced Service, by name."""
+        self.unannounced: dict[str, Sequence[str]] = {}
+        """The addresses in the mode `none`, by Service. The election ignores them."""
         self._servers: dict[str, Object] | None = None
         """The EndpointSlices of the API server, by UID. None until they are listed."""
         self._pending = set(known)
@@ -192,6 +194,7 @@ class ServiceCache:
         self._pending.update(self._services or ())
         self._services, self._servers, self._is_disabled = None, None, True
         self._uids.clear()
+        self.unannounced.clear()
         self._changed()
 
     async def _watch_slices(self, labels: str, version: str, note: Callable[[Changes], None]) -> None:
@@ -258,6 +261,9 @@ class ServiceCache:
         removed = [name for name in names if name in services and name not in announced]
         for name in removed:
             del services[name], self._uids[name]
+        for name in (*removed, *announced):
+            self.unannounced.pop(name, None)
+        self.unannounced |= {_name_of(it): it["unannounced"] for it in changes.items if it.get("unannounced")}
         services.update(announced)
         self._uids |= {_name_of(item): item["metadata"]["uid"] for item in changes.items if "service" in item}
         # The other Services become pending when their endpoints have been listed.
@@ -279,7 +285,8 @@ def _reduce_service(item: Object) -> Object:
     """Reduces a Service to its identity and, if nodes announce its addresses, an `AnnouncedService`."""
     if not is_announced(item):
         return only_identity(item)
-    return {**only_identity(item), "service": read_service(item)}
+    unannounced = parse_addresses(str(entry.address) for entry in announced_by(item) if entry.mode == "none")
+    return {**only_identity(item), "service": read_service(item), "unannounced": unannounced}
 
 
 def read_service(item: Object) -> AnnouncedService:

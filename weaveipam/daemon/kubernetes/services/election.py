@@ -44,7 +44,12 @@ from weaveipam.daemon.kubernetes.services.candidates import (
     Segment,
 )
 from weaveipam.daemon.kubernetes.services.layout import Layout, layouts_of
-from weaveipam.daemon.kubernetes.services.model import AnnouncedService, NodeChoice, parse_address
+from weaveipam.daemon.kubernetes.services.model import (
+    AnnouncedService,
+    NodeChoice,
+    ServedAddress,
+    parse_address,
+)
 from weaveipam.daemon.kubernetes.services.presence import ClusterView, Presence
 from weaveipam.daemon.kubernetes.services.ranking import elect_node, required_nodes
 from weaveipam.daemon.kubernetes.services.terms import YIELDING
@@ -224,6 +229,12 @@ class NodeElection:
             if str(address) not in self._owners and not address.is_link_local
         }
 
+    def role_of(self, address: str) -> str:
+        """Returns why the controller must not assign an address automatically, or "" if it may."""
+        if owner := self._owners.get(address):
+            return f"the address of the node {owner}"
+        return self._roles.get(parse_address(address)) or self.in_use.get(address, "")
+
     @cached_property
     def responding_in_process(self) -> list[str]:
         """The nodes whose kernels cannot respond for `layer2` addresses."""
@@ -318,8 +329,8 @@ class NodeElection:
             return self._choose_for_node_address(choice._replace(owner=owner), owner, services)
         if owner and (failure := self._failures[address].get(owner)):
             return choice._replace(why=f"on {owner}, {failure}", reason="AddressInUse", owner=owner)
-        role = f"the address of the node {owner}" if owner else self._roles.get(address)
-        if role:
+        if owner or address in self._roles:
+            role = self.role_of(choice.address)
             return choice._replace(why=f"it is {role}. {_REMOVE_ADVICE}", reason="AddressInUse", owner=owner)
         rule = self._rule_of(choice, services)
         if mode in ROUTED_MODES:
@@ -334,6 +345,28 @@ class NodeElection:
         if self.presence.is_stale:
             services = self._assume_endpoints(choice.address, services)
         return self._choose_local(choice, rule, services)
+
+    def explain(self, choice: NodeChoice, services: Sequence[AnnouncedService]) -> ServedAddress:
+        """Returns a choice for people, with all nodes that announce the address or can take it over."""
+        served = ServedAddress(choice.services, choice.mode, choice.why, choice.reason)
+        if not choice.announced:
+            return served
+        if choice.owner:
+            return served._replace(nodes=(choice.owner,))
+        address, rule = parse_address(choice.address), self._rule_of(choice, services)
+        if choice.mode in ROUTED_MODES:
+            nodes = self._remote_candidates(address, rule, services)
+            fit = self._candidates.remote(rule).verdicts.without_broken(nodes, choice.address, services)
+            why = choice.why if choice.reason else _explain_remote(rule, nodes, services)
+            return served._replace(nodes=fit or nodes, why=why)
+        segment, required = self._candidates.local(rule, address), required_nodes(services)
+        others = segment.responsive.difference((choice.node,), self._failures.get(address, ()))
+        others = others if required is None else others & required
+        return served._replace(
+            nodes=[*filter(None, (choice.node,))],
+            standby=segment.verdicts.without_broken(others, choice.address, services),
+            device=(choice.node == choice.chosen and choice.device) or "",
+        )
 
     def _assume_endpoints(self, address: str, services: Sequence[AnnouncedService]) -> list[AnnouncedService]:
         """Makes all holders eligible, so that outdated endpoints do not let this node compete with them."""

@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import math
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 
 from weaveipam.client.documents import OUTAGE_S
@@ -32,7 +32,7 @@ from weaveipam.core.protocol.requests.status import (
 from weaveipam.daemon.kubernetes.services.cache import ServiceCache
 from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs, Outcome
 from weaveipam.daemon.kubernetes.services.events import AnnouncingEvents
-from weaveipam.daemon.kubernetes.services.model import Advertising, AnnouncedService
+from weaveipam.daemon.kubernetes.services.model import Advertising, AnnouncedService, ServedAddress
 from weaveipam.daemon.kubernetes.services.outages import AnnouncementState, OutageTimer
 from weaveipam.daemon.kubernetes.services.presence import ClusterView
 from weaveipam.daemon.kubernetes.services.proxy_watch import ProxyWatch
@@ -125,7 +125,7 @@ class ElectionLoop:
         """Returns the addresses of all Services, or None unless the daemon is watching the Services."""
         if self._inputs.services is None or not self._inputs.is_watching:
             return None
-        return [*self._addresses]
+        return [*{*self._addresses}.union(*self._services.unannounced.values())]
 
     def outages(self) -> int | None:
         """Returns the number of unannounced addresses in the latest election, or None if it is unknown."""
@@ -145,6 +145,35 @@ class ElectionLoop:
     def held(self) -> list[tuple[str, AnnouncedService]]:
         """Returns the Service addresses on this node, each with each of its Services."""
         return [(address, service) for address, services in self._addresses.items() for service in services]
+
+    @property
+    def why_outdated(self) -> str:
+        """Why the results of `served` are unknown or may be outdated. Empty if they are current."""
+        return self._state.table.why
+
+    async def addresses_of(self, service: str) -> list[str]:
+        """Returns the addresses of a Service, which are none if weaveipam does not serve it."""
+        async with self._stepped:
+            known = self._state.results.services.get(service)
+            announced = [entry.address for entry in known.addresses] if known else []
+        return [*announced, *self._services.unannounced.get(service, ())]
+
+    async def served(self, addresses: Collection[str] | None = None) -> dict[str, ServedAddress]:
+        """Returns how these addresses, or all for None, are served. Those of no Service are omitted."""
+        async with self._stepped:
+            served = self._state.results.explain(addresses) if self._state.table.is_known else {}
+        users: dict[str, list[str]] = {}
+        for name, unannounced in self._services.unannounced.items():
+            for address in unannounced:
+                if addresses is None or address in addresses:
+                    users.setdefault(address, []).append(name)
+        why = "its pool or group leaves the announcement to another program"
+        return {it: ServedAddress(sorted(names), "none", why) for it, names in users.items()} | served
+
+    async def role_of(self, address: str) -> str:
+        """Returns what a node uses an address for, such as its gateway, or "" if no node does."""
+        async with self._stepped:
+            return self._state.results.election.role_of(address)
 
     def wake(self) -> None:
         """Schedules an election. Call it when the result of a callback, such as `reported`, has changed."""

@@ -47,6 +47,21 @@ class Advertising(NamedTuple):
     """The labels of this node."""
 
 
+class ServedAddress(NamedTuple):
+    """How a Service address is served, in terms that are the same on every node."""
+
+    services: Sequence[str]
+    mode: str
+    why: str
+    reason: str = ""
+    """Why the address is not served, as in `NodeChoice`."""
+    nodes: Collection[str] = ()
+    """The nodes that announce the address."""
+    standby: Collection[str] = ()
+    """The nodes that can take over a layer 2 address."""
+    device: str = ""
+
+
 class NodeChoice(NamedTuple):
     """The result of the election for one address. `responses.Announcement` describes the fields."""
 

@@ -51,6 +51,13 @@ class Verdicts:
                 return fault
         return None
 
+    def without_broken(
+        self, nodes: frozenset[str], address: str, services: Sequence[AnnouncedService]
+    ) -> frozenset[str]:
+        """Returns those of the nodes that no fault keeps from serving an address."""
+        broken = [name for name in self.faults if self.breaking(name, address, services)]
+        return nodes.difference(broken) if broken else nodes
+
     def is_broken_on_all(
         self, nodes: frozenset[str], address: str, services: Sequence[AnnouncedService]
     ) -> bool:

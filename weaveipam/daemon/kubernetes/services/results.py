@@ -23,7 +23,12 @@ from weaveipam.core.protocol.node_profile import Address, NodeProfile
 from weaveipam.daemon.kubernetes.services.announcement_table import Position
 from weaveipam.daemon.kubernetes.services.candidates import PoolRules
 from weaveipam.daemon.kubernetes.services.election import NodeElection
-from weaveipam.daemon.kubernetes.services.model import AnnouncedService, NodeChoice, parse_address
+from weaveipam.daemon.kubernetes.services.model import (
+    AnnouncedService,
+    NodeChoice,
+    ServedAddress,
+    parse_address,
+)
 from weaveipam.daemon.kubernetes.services.presence import ClusterView
 from weaveipam.daemon.kubernetes.services.terms import YIELDING
 from weaveipam.daemon.kubernetes.services.watchers import WatchedLink
@@ -213,6 +218,15 @@ class ElectionResults:
         result = self._results.get(address)
         is_on_interface = result and result.choice.here and result.choice.mode in {"local", "remote"}
         return tuple(self.services[name] for name in names if is_on_interface)
+
+    def explain(self, addresses: Iterable[str] | None) -> dict[str, ServedAddress]:
+        """Returns how the given addresses, or all for None, are served. Others' addresses are omitted."""
+        served: dict[str, ServedAddress] = {}
+        for address in self._results if addresses is None else addresses:
+            names = sorted(self._users.get(address, ()))
+            if names and (result := self._results.get(address)):
+                served[address] = self.election.explain(result.choice, [self.services[it] for it in names])
+        return served
 
     def watched(self) -> list[WatchedLink]:
         """Returns the links of other hosts that this node probes."""

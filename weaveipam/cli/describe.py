@@ -1,0 +1,159 @@
+"""The `weaveipam describe` command, which lays out the description that the daemon has built."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+import time
+from collections.abc import Sequence
+from datetime import datetime
+from shutil import get_terminal_size
+from textwrap import wrap
+from typing import TYPE_CHECKING
+
+import click
+
+from weaveipam.cli.common import ask, common, output_format, require_daemon
+from weaveipam.cli.output import Row, Table, emit, printable
+from weaveipam.client import api
+from weaveipam.client.documents import SUBJECT_KINDS
+from weaveipam.client.silent_members import short_time
+
+if TYPE_CHECKING:
+    from weaveipam.client import responses
+
+_KINDS = {
+    **{spelling: kind for kind in SUBJECT_KINDS for spelling in (kind, f"{kind}s")},
+    "svc": "service",
+    "po": "pod",
+    "no": "node",
+    "member": "node",
+    "weavepool": "pool",
+    "ip": "address",
+}
+"""The kinds, by the words that users of kubectl try."""
+_COLUMNS = {
+    "pool": "address used_by node? announced_by? state? age",
+    "node": "address used_by pool? standby? state?",
+    "service": "address pool announced_by? standby? state age",
+    "pod": "interface address pool node assignment? state? age",
+}
+_OTHER_COLUMNS = "address pool used_by node? announced_by? interface? assignment? state? age"
+
+
+@common(
+    "weaveipam describe pool lan",
+    "weaveipam describe service shop/web",
+    "weaveipam describe pod db-0 -n shop",
+    "weaveipam describe node node-2",
+    "weaveipam describe 192.0.2.201",
+    "weaveipam describe vm-1 -o json",
+)
+@click.command()
+@click.argument("words", metavar="[KIND] NAME", nargs=-1, required=True)
+@click.option("-n", "--namespace", metavar="NAME", help="The namespace of a Service, pod or claim.")
+@click.option("--all", "in_full", is_flag=True, help="Print long lists in full.")
+def describe(*, words: Sequence[str], namespace: str | None, in_full: bool) -> None:
+    """
+    Show all about a pool, Service, pod, node, address, claim, container or key.
+
+    KIND is one of those words, and is needed only if several things have the name. Without a namespace, all
+    namespaces are searched. If nothing has exactly that name, the names that contain it are listed.
+    """
+    *kinds, name = words
+    if kinds[1:] or not name or (kinds and kinds[0].lower() not in _KINDS):
+        raise click.UsageError(f"expected NAME, or one of {', '.join(SUBJECT_KINDS)} and then NAME")
+    kind = _KINDS[kinds[0].lower()] if kinds else None
+    if namespace and "/" not in name and kind in (None, "service", "pod", "claim"):
+        name = f"{namespace}/{name}"
+    require_daemon()
+    document = ask(api.describe(name, kind, in_full=in_full))
+    subject = document["subject"]
+    if output_format() not in ("table", "wide"):
+        emit(document, Table("name", [subject] if subject else document["matches"]))
+        return
+    if subject is None:
+        _print_matches(document, name)
+    else:
+        _print_description(document, subject)
+    notes = [("Incomplete", text) for text in document["missing"]]
+    if document["more"]:
+        arguments = [subject["kind"], subject["name"]] if subject else [*kinds, name]
+        notes.append(
+            ("Shortened", f"To see all: {shlex.join(['weaveipam', 'describe', *arguments, '--all'])}")
+        )
+    _print_lines([*notes, *map(_finding_line, document["findings"])], after_blank=True)
+
+
+def _print_matches(document: responses.Description, name: str) -> None:
+    _print_lines([("Matches for", name), ("To see one", "weaveipam describe KIND NAME")])
+    print()
+    emit(document, Table("kind name", document["matches"]))
+
+
+def _print_description(document: responses.Description, subject: responses.Subject) -> None:
+    kind, uses = subject["kind"], document["addresses"]
+    lines = [(kind.capitalize(), subject["name"]), *((it["label"], it["text"]) for it in document["facts"])]
+    if kind not in ("pool", "node"):
+        lines += [("Announced by", _announced_by(use)) for use in uses if use["state"] == "announced"]
+        lines += [
+            ("Announcement", use["why"])
+            for use in uses
+            if use["why"] and not use["nodes"] and use["state"] != "unannounced"
+        ]
+    for use in document["earlier"]:
+        what = _users(use["users"]) if kind == "address" else use["address"]
+        lines.append(("Earlier", f"{what}, until {use['until']}"))
+    _print_lines(lines)
+    if uses:
+        print()
+        emit(document, Table(_COLUMNS.get(kind, _OTHER_COLUMNS), [_row(use, kind) for use in uses]))
+
+
+def _row(use: responses.AddressUse, kind: str) -> Row:
+    """Returns the cells for an address. A state that needs no attention is shown only for a Service."""
+    is_service = use["users"][0]["kind"] == "service"
+    is_ordinary = use["state"] in ("in-use", "announced") and kind != "service"
+    since = use["since"] and datetime.fromisoformat(use["since"]).timestamp()
+    return {
+        **use,
+        "used_by": _users(use["users"], with_kind=kind != "pool"),
+        "node": "" if is_service else _nodes(use["nodes"], use["node_count"]),
+        "announced_by": _nodes(use["nodes"], use["node_count"]) if is_service else "",
+        "standby": _nodes(use["standby"], use["standby_count"]),
+        "interface": "" if is_service else use["interface"],
+        "state": "" if is_ordinary else use["state"],
+        "age": short_time(max(0, time.time() - since)) if since else "",
+    }
+
+
+def _announced_by(use: responses.AddressUse) -> str:
+    if use["node_count"] > 1:
+        return f"{_nodes(use['nodes'], use['node_count'])}, because {use['why']}"
+    interface = f" on {use['interface']}" if use["interface"] else ""
+    return f"{use['nodes'][0]}{interface}: {use['why']}"
+
+
+def _users(users: Sequence[responses.Subject], *, with_kind: bool = True) -> str:
+    names = ", ".join(user["name"] for user in users)
+    return f"{users[0]['kind']} {names}" if with_kind else names
+
+
+def _nodes(names: Sequence[str], count: int) -> str:
+    return ", ".join(names) + (f" and {count - len(names)} more" if count > len(names) else "")
+
+
+def _finding_line(finding: responses.ClusterProblem) -> tuple[str, str]:
+    nodes = f" on {_nodes(finding['nodes'][:3], len(finding['nodes']))}" if finding["nodes"] else ""
+    return finding["severity"].capitalize(), f"{finding['kind']}{nodes}: {finding['detail']}"
+
+
+def _print_lines(lines: Sequence[tuple[str, str]], *, after_blank: bool = False) -> None:
+    """Prints labels and their texts in two columns. The texts are wrapped on a terminal."""
+    if after_blank and lines:
+        print()
+    indent = max((len(label) for label, _ in lines), default=0) + 3
+    width = max(get_terminal_size().columns - indent, 20) if sys.stdout.isatty() else sys.maxsize
+    for label, text in lines:
+        parts = wrap(printable(text), width, break_long_words=False, break_on_hyphens=False)
+        print(f"{label + ':':{indent}}" + f"\n{'':{indent}}".join(parts))

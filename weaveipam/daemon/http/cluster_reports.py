@@ -1,0 +1,180 @@
+"""Combines the reports of all members into the usage of the pools and the problems of the cluster."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+
+from aiohttp import web
+
+from ring.address import Family
+from ring.ring import Peer
+from weaveipam.client import responses
+from weaveipam.client.cluster_problems import ClusterProblem, combine, problem_document, restart_suspects
+from weaveipam.core.protocol.requests import Ask, Refusal
+from weaveipam.core.protocol.requests.network import Depth, Inspection
+from weaveipam.core.protocol.requests.pools import GetPools, PoolList
+from weaveipam.core.protocol.requests.remote import (
+    AskMembers,
+    GetReport,
+    MemberReport,
+    MemberResponses,
+    PoolCount,
+)
+from weaveipam.core.protocol.requests.status import (
+    GetStatus,
+    Status,
+)
+from weaveipam.daemon.check.network import inspect_members
+from weaveipam.daemon.http.check import FINDINGS
+from weaveipam.daemon.http.documents import (
+    identity,
+    incarnation_of,
+)
+from weaveipam.daemon.http.member_queries import unanswered_members
+from weaveipam.daemon.http.pool_origins import find_origins
+from weaveipam.daemon.http.replies import (
+    NodeRefusalError,
+    expect_response,
+)
+from weaveipam.daemon.http.service_usage import read_service_usage
+from weaveipam.daemon.paging import yield_to_clients
+
+
+async def check_cluster(
+    app: web.Application, ask: Ask, inspection: Inspection, wait_s: float, *, rescans: bool = False
+) -> responses.ClusterCheck:
+    """
+    Returns the state and the problems of all members. Raises NodeRefusalError.
+
+    Without a new inspection, a recent scan of Kubernetes is sufficient unless `rescans` is set.
+    """
+    query = GetReport(check=True, inspection=inspection)
+    replies, findings = await asyncio.gather(
+        inspect_members(ask, AskMembers(query, wait_s=wait_s)),
+        app[FINDINGS].scan(cached=inspection.depth is Depth.LAST and not rescans),
+    )
+    if isinstance(replies, Refusal):
+        raise NodeRefusalError(replies)
+    has_probes = inspection.depth is Depth.PACKETS
+    members = [
+        _report_document(response.peer, report, has_probes=has_probes)
+        for response in replies.responses
+        if isinstance(report := response.response, MemberReport)
+    ]
+    document = responses.ClusterCheck(
+        members=members,
+        unanswered=unanswered_members(replies),
+        findings=[*map(kubernetes_finding, findings)],
+    )
+    if suspects := restart_suspects(document):
+        document["restarting"] = sorted(await app[FINDINGS].cluster.find_restarting(suspects))
+    me = (await expect_response(ask, GetStatus(()), Status)).peer
+    full = await read_usage(app, ask, replies, wait_s, lambda _, own: not any(it.free for _, it in own))
+    listed = await expect_response(ask, GetPools(tuple({pool["name"] for pool in full})), PoolList)
+    managed = {it.pool.name for it in listed.pools if it.pool.holds_services or it.pool.holds_machines}
+    origins = await find_origins(app, [it.pool for it in listed.pools])
+    remedies = {name: origin.how_to_grow for name, origin in origins.items()}
+    problems = combine(document, me.name, full, managed, remedies)
+    return {**document, "problems": [problem.document() for problem in problems]}
+
+
+async def read_usage(
+    app: web.Application,
+    ask: Ask,
+    reports: MemberResponses,
+    wait_s: float,
+    is_wanted: Callable[[PoolCount, Sequence[tuple[Peer, PoolCount]]], bool],
+) -> list[responses.ClusterPool]:
+    """Returns the usage of the pools that `is_wanted` selects by their total and the members' shares."""
+    local = await expect_response(ask, GetReport(all_pools=True), MemberReport)
+    owners = await counts_by_pool(reports)
+    services = await read_service_usage(app, ask, reports, wait_s)
+    shares = ((total, owners.get((total.pool, total.family), [])) for total in local.counts)
+    return [services.complete(pool_document(total, own)) for total, own in shares if is_wanted(total, own)]
+
+
+async def counts_by_pool(replies: MemberResponses) -> dict[tuple[str, Family], list[tuple[Peer, PoolCount]]]:
+    """Returns each member's share of each pool and family."""
+    owners: dict[tuple[str, Family], list[tuple[Peer, PoolCount]]] = {}
+    for response in replies.responses:
+        if isinstance(response.response, MemberReport):
+            for count in response.response.counts:
+                owners.setdefault((count.pool, count.family), []).append((response.peer, count))
+            await yield_to_clients()
+    return owners
+
+
+def pool_document(total: PoolCount, owners: Sequence[tuple[Peer, PoolCount]]) -> responses.ClusterPool:
+    """Returns the usage of a pool in one family, in total and for each member that has responded."""
+    owned = sum(count.owned for _, count in owners)
+    used = sum(count.used for _, count in owners)
+    cooling = sum(count.cooling for _, count in owners)
+    free = sum(count.free for _, count in owners)
+    nodes: list[responses.PoolShare] = [
+        {
+            **identity(peer),
+            "owned": count.owned,
+            "used": count.used,
+            "cooling": count.cooling,
+            "free": count.free,
+            "refill_below": count.refill_below,
+        }
+        for peer, count in owners
+    ]
+    return {
+        "name": total.pool,
+        "family": int(total.family),
+        "size": total.size,
+        "reserved": total.reserved,
+        "used": used,
+        "cooling": cooling,
+        "free": free,
+        "set_apart": owned - used - cooling - free,
+        "unreachable": max(0, total.size - owned),  # two members can both count addresses in transit
+        "nodes": nodes,
+    }
+
+
+def kubernetes_finding(finding: ClusterProblem) -> responses.KubernetesFinding:
+    """Converts a finding about Kubernetes to JSON."""
+    return {**finding.document(), "cure": finding.advice or "", "cause": finding.summary}
+
+
+def _report_document(peer: Peer, report: MemberReport, *, has_probes: bool) -> responses.MemberReport:
+    """Converts a member's report to a JSON document."""
+    document: responses.MemberReport = {
+        "name": peer.name,
+        "incarnation": incarnation_of(peer),
+        "version": report.version,
+        "state": report.state,
+        "why_not_ready": report.why_not_ready,
+        "keys": list(report.keys),
+        "options": dict(report.options),
+        "routes": dict(report.network.settings) if report.network is not None else {},
+        "problems": [*map(problem_document, report.problems)],
+    }
+    if has_probes:
+        document["probing"], document["probes"] = _probe_results(report)
+    return document
+
+
+def _probe_results(report: MemberReport) -> tuple[str, list[responses.Probe]]:
+    """Returns the status of a member's probing, and the result of each probe."""
+    network = report.network
+    if network is None:
+        return "earlier-release", []
+    if report.inspecting:
+        return "unfinished", []
+    probes: list[responses.Probe] = [
+        {
+            "to": probe.node,
+            "family": int(probe.family),
+            "size": probe.size_bytes,
+            "small_ms": None if probe.small_us is None else probe.small_us / 1000,
+            "full_ms": None if probe.full_us is None else probe.full_us / 1000,
+            "skipped": probe.skipped,
+        }
+        for probe in network.probes
+    ]
+    return "done" if network.routes else "no-routes", probes

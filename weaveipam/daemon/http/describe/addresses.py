@@ -1,0 +1,85 @@
+"""Describes one address: who uses it, who did before, and which rule keeps it from being allocated."""
+
+from __future__ import annotations
+
+from ring.address import Family, Range, format_address, meeting
+from weaveipam.client.cluster_problems import ClusterProblem
+from weaveipam.config.range_drafts import written_of
+from weaveipam.core.protocol.holds import held_in
+from weaveipam.core.protocol.name_pools import is_automatic
+from weaveipam.core.protocol.requests.allocation import GetAllocations, Lookup, LookupResult
+from weaveipam.core.protocol.requests.history import GetHistory
+from weaveipam.core.protocol.requests.pools import GetPools, PoolList, PoolUse
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, PoolRange
+from weaveipam.daemon.http.describe.report import Report, contains, mentions
+from weaveipam.daemon.http.describe.users import explain_outage, fill_in_pools
+from weaveipam.daemon.http.replies import expect_response
+
+
+async def describe_address(report: Report, family: Family, address: int) -> None:
+    """Describes an address in every network that has it."""
+    text, holders, election = format_address(family, address), report.holders, report.holders.election
+    places = await _find_pools(report, family, address)
+    allocations = [
+        allocation
+        for use, _ in places
+        for allocation in await holders.listing(
+            GetAllocations(network=use.pool.network, address=(family, address))
+        )
+    ]
+    served = await election.served([text]) if election else {}
+    rows = await report.rows(allocations, served)
+    # An allocation can have other addresses too.
+    report.addresses = [row for row in rows if contains(row["address"] or "", (family, address))]
+    await fill_in_pools(report)
+    role = await election.role_of(text) if election else ""
+    for use, part in places:
+        if all(row["pool"] != use.pool.name for row in report.addresses):
+            network = "" if use.pool.network == DEFAULT_NETWORK else f", in the network {use.pool.network}"
+            report.say("Pool", f"{use.pool.name}{network}")
+            report.say("Used by", "unknown" if holders.unanswered else "nothing")
+            has_role = role and use.pool.holds_services
+            report.say("Rule", _rule(use, part, address) or (f"It is {role}." if has_role else ""))
+    if not places and not report.addresses:
+        report.say("Rule", f"No pool contains it. It is {role}." if role else "No pool contains it.")
+    explain_outage(report)
+    await report.add_earlier(GetHistory(address=(family, address)))
+    services = {user["name"] for row in report.addresses for user in row["users"]}
+    problems = map(ClusterProblem.of, (await report.check_cluster())["problems"])
+    report.findings += [it for it in problems if mentions(it, [text]) or services.intersection(it.services)]
+
+
+async def _find_pools(report: Report, family: Family, address: int) -> list[tuple[PoolUse, PoolRange]]:
+    """Returns the innermost pool and range with an address, in each network that has it."""
+    places = []
+    for use in (await expect_response(report.ask, GetPools(), PoolList)).pools:
+        for part in use.pool.ranges:
+            if part.family is family and address in part.range and not is_automatic(use.pool):
+                result = await report.ask(Lookup(address=(family, address), network=use.pool.network))
+                if isinstance(result, LookupResult) and result.pool == use.pool.name:
+                    places.append((use, part))
+    return places
+
+
+def _rule(use: PoolUse, part: PoolRange, address: int) -> str:
+    """Returns the rule that keeps an unused address from being allocated automatically, or ""."""
+    pool, place, written = use.pool, Range(address, address + 1), written_of(part)
+    names = [it.name for it in pool.preallocations if (it.family, it.address) == (part.family, address)]
+    is_node_gateway = any(size.gateway for size in pool.per_node if size.family is part.family) and any(
+        block.family is part.family and address == block.range.start + 1 for block in use.blocks
+    )
+    rules = (
+        (address == part.gateway, "It is the pool's gateway."),
+        (meeting(written.exclude, place), "The pool's setting exclude lists it."),
+        (meeting(part.beyond_limit, place), f"It is beyond the pool's limit of {pool.limit} addresses."),
+        (meeting(part.excluded, place), "It is a network, broadcast or anycast address (setting set_aside)."),
+        (is_node_gateway, "It is the gateway of a node's block."),
+        (names, f"The pool preallocates it for {''.join(names)}."),
+        (held_in(part, place), "It is on hold until a backup has been restored."),
+        (
+            meeting(part.reserved, place),
+            "The pool's setting reserve, or a WeaveReservation, keeps it for clients that request it.",
+        ),
+        (pool.disabled, "The pool is disabled."),
+    )
+    return next((rule for applies, rule in rules if applies), "")

@@ -1,0 +1,83 @@
+"""Describes what depends on a node."""
+
+from __future__ import annotations
+
+from weaveipam.client.cluster_problems import ClusterProblem
+from weaveipam.client.silent_members import short_time
+from weaveipam.core.protocol.findings import POOL_FULL
+from weaveipam.core.protocol.name_pools import is_name_pool
+from weaveipam.core.protocol.requests.allocation import GetAllocations
+from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress
+from weaveipam.core.protocol.requests.pools import GetPools, PoolList
+from weaveipam.core.protocol.requests.remote import GetReport, MemberReport
+from weaveipam.core.protocol.requests.status import MemberView
+from weaveipam.core.protocol.values import MemberState
+from weaveipam.core.protocol.wording import short_count
+from weaveipam.core.rules import RULES
+from weaveipam.daemon.http.describe.report import Report
+from weaveipam.daemon.http.replies import expect_response
+
+
+async def describe_node(report: Report, member: MemberView) -> None:
+    """Describes a member: its Service addresses, its pods, its free addresses and its vote."""
+    name, holders = member.peer.name, report.holders
+    replies = await holders.ask(GetReport(), [name])
+    own = next((it.response for it in replies.responses if isinstance(it.response, MemberReport)), None)
+    report.say("State", _state(member, own))
+    served = await holders.election.served() if holders.election else {}
+    announced = {address: entry for address, entry in served.items() if name in entry.nodes}
+    if served:
+        alone = sum(len(it.nodes) == 1 and not it.standby for it in announced.values())
+        takeover = f"no other node can take over {alone}" if alone else "other nodes can take over"
+        report.say(
+            "Announces", f"{_count(len(announced), 'address')}, and {takeover}" if announced else "nothing"
+        )
+    report.addresses = await report.rows([], announced)
+    if own is None:
+        report.say("Pods", "unknown")
+    else:
+        await _add_allocations(report, member, own)
+    report.say("Quorum", await _quorum(report, member))
+    problems = map(ClusterProblem.of, (await report.check_cluster())["problems"])
+    report.findings += [it for it in problems if name in it.nodes and it.kind != POOL_FULL]
+
+
+def _state(member: MemberView, own: MemberReport | None) -> str:
+    if own is not None:
+        return f"{own.state}, version {own.version}" + (f": {own.why_not_ready}" if own.why_not_ready else "")
+    if member.state is MemberState.ALIVE:
+        return "alive, but its daemon does not respond"
+    since = f" for {short_time(member.seconds_in_state)}" if member.is_in_gossip else ""
+    return f"{member.state.name.lower()}{since}"
+
+
+async def _add_allocations(report: Report, member: MemberView, own: MemberReport) -> None:
+    """Adds the addresses that are in use on a node, and those that it can allocate without the others."""
+    allocations = await report.holders.listing(GetAllocations(), [member.peer])
+    rows = await report.rows(it for it in allocations if not it["cluster_key"])
+    rows = [row for row in rows if row["nodes"] and row["users"][0]["kind"] != "service"]
+    report.addresses += rows
+    for kind in ("pod", "container", "key"):
+        of_kind = [row["users"][0]["name"] for row in rows if row["users"][0]["kind"] == kind]
+        if of_kind:
+            report.say(
+                f"{kind.capitalize()}s", f"{len(set(of_kind))}, with {_count(len(of_kind), 'address')}"
+            )
+    listed = await expect_response(report.ask, GetPools(tuple({it.pool for it in own.counts})), PoolList)
+    pools = (use.pool for use in listed.pools)
+    local = {it.name for it in pools if not (it.holds_services or it.holds_machines or is_name_pool(it))}
+    free = [f"{short_count(it.free)} IPv{it.family:d} in {it.pool}" for it in own.counts if it.pool in local]
+    report.say("Free", report.join(free))
+
+
+async def _quorum(report: Report, member: MemberView) -> str:
+    progress = await expect_response(report.ask, GetDecisionProgress(), DecisionProgress)
+    if progress.quorum is None or not progress.electors:
+        return ""
+    others = set(progress.quorum.reachable) - {member.peer}
+    verdict = "kept" if RULES.is_majority(progress.electors, others) else "lost"
+    return f"{verdict} without this node ({len(others)} of {_count(len(progress.electors), 'voting member')})"
+
+
+def _count(number: int, noun: str) -> str:
+    return f"{number} {noun}" + ("" if number == 1 else "es" if noun.endswith("s") else "s")

@@ -1,0 +1,272 @@
+"""A description while it is being built, and the parts that all kinds of description share."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from heapq import nsmallest
+from typing import TypeVar
+
+from aiohttp import web
+
+from ring.address import parse_range
+from weaveipam.client import responses
+from weaveipam.client.cluster_problems import ClusterProblem
+from weaveipam.client.silent_members import names_of
+from weaveipam.core.protocol.finding_kinds import classify
+from weaveipam.core.protocol.findings import NOT_READY, Problem
+from weaveipam.core.protocol.keys import IDLE_NAME_PREFIX, User, interface_of
+from weaveipam.core.protocol.requests.history import GetHistory, History
+from weaveipam.core.protocol.requests.network import Inspection
+from weaveipam.core.protocol.requests.remote import GetReport, MemberReport
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, INTERFACE_LABEL, MANAGED_BY_SERVICES
+from weaveipam.core.protocol.wording import NAMED_MAX
+from weaveipam.daemon.http.check import FINDINGS
+from weaveipam.daemon.http.cluster_reports import check_cluster
+from weaveipam.daemon.http.documents import allocation_document, time_text
+from weaveipam.daemon.http.holders import Holders, user_in
+from weaveipam.daemon.http.replies import NodeRefusalError
+from weaveipam.daemon.kubernetes.services.model import ServedAddress
+from weaveipam.daemon.kubernetes.workloads import WorkloadReader
+from weaveipam.errors import ConfigError
+from weaveipam.kube.client import ApiError
+
+T = TypeVar("T")
+
+WORKLOADS: web.AppKey[WorkloadReader | None] = web.AppKey("workloads")
+"""The application key for the reader of Services and pods, which only a daemon on Kubernetes has."""
+ROWS_MAX = 20
+"""The length of a shortened list of addresses or matches, which leaves room for the rest on one screen."""
+EARLIER_MAX = 3
+"""The length of a shortened list of earlier allocations."""
+KUBERNETES_TIMEOUT_S = 5.0
+"""Seconds to wait for the API server. That includes the time to confirm that the controller is down."""
+_WORD = re.compile(r"[\w./:-]*\w")
+
+
+class Report:
+    """
+    The description for one request. Its attributes are the fields of `responses.Description`.
+
+    Args:
+        app: The application that serves the request.
+        holders: Queries the members.
+        is_full: Whether the client wants long lists in full.
+        is_cached: Whether a recent scan of Kubernetes is sufficient for the findings.
+    """
+
+    def __init__(self, app: web.Application, holders: Holders, *, is_full: bool, is_cached: bool) -> None:
+        self.app = app
+        self.holders = holders
+        self.ask = holders.members.ask
+        self.is_full = is_full
+        self._is_cached = is_cached
+        self.facts: list[responses.Fact] = []
+        self.addresses: list[responses.AddressUse] = []
+        self.earlier: list[responses.EarlierUse] = []
+        self.findings: list[ClusterProblem] = []
+        self.missing: list[str] = []
+        self.more = False
+
+    def document(self, subject: User | None, matches: Sequence[User] = ()) -> responses.Description:
+        """Returns the finished description of `subject`, or a list of `matches` to choose from."""
+        if unanswered := self.holders.unanswered:
+            self.missing.append(
+                f"There is no response from {names_of(unanswered)}, so allocations, history and findings "
+                "from there may be missing."
+            )
+        return {
+            "subject": subject and _subject(subject),
+            "matches": [*map(_subject, self.shorten(matches))],
+            "facts": self.facts,
+            "addresses": self.shorten(self.addresses),
+            "earlier": self.shorten(self.earlier, EARLIER_MAX),
+            "more": self.more,
+            "findings": [finding.document() for finding in self.findings],
+            "missing": [*dict.fromkeys(self.missing)],
+            "unanswered": unanswered,
+        }
+
+    def shorten(self, items: Sequence[T], length: int = ROWS_MAX) -> list[T]:
+        """Returns the first items of a list, unless the client wants all of them."""
+        if self.is_full or len(items) <= length:
+            return [*items]
+        self.more = True
+        return [*items[:length]]
+
+    def join(self, texts: Sequence[str]) -> str:
+        """Joins the texts of a list with commas, and counts those that `shorten` omits."""
+        shown = self.shorten(texts, 2 * NAMED_MAX)
+        return ", ".join(shown) + (f" and {len(texts) - len(shown)} more" if len(shown) < len(texts) else "")
+
+    def say(self, label: str, text: str) -> None:
+        """Adds a fact, unless its text is empty."""
+        if text:
+            self.facts.append({"label": label, "text": text})
+
+    async def read_kubernetes(self, read: Callable[[WorkloadReader], Awaitable[T]]) -> T | None:
+        """Returns what `read` reads, or None outside Kubernetes or if the API server does not respond."""
+        if (reader := self.app.get(WORKLOADS)) is None:
+            return None
+        try:
+            async with asyncio.timeout(KUBERNETES_TIMEOUT_S):
+                return await read(reader)
+        except (ApiError, ConfigError, TimeoutError) as error:
+            why = str(error) or f"no response within {KUBERNETES_TIMEOUT_S:g} s"
+            self.missing.append(f"What only Kubernetes knows is missing, because it cannot be read: {why}")
+            return None
+
+    async def rows(
+        self, allocations: Iterable[responses.Allocation], served: dict[str, ServedAddress] | None = None
+    ) -> list[responses.AddressUse]:
+        """
+        Returns a row for each address, in order.
+
+        `served` has Service addresses to include even if their allocations are unknown, as they are while the
+        daemon that has them is down.
+        """
+        allocations = [*allocations]
+        served = await self.holders.served(allocations) | (served or {})
+        rows = {
+            (DEFAULT_NETWORK, address): self._service_row(address, entry) for address, entry in served.items()
+        }
+        for allocation in allocations:
+            for address in allocation["addresses"]:
+                place = allocation["network"], address["range"]
+                row = rows.get(place) or await self._allocation_row(allocation, address["range"])
+                rows[place] = {**row, "pool": address["pool"], "since": allocation["since"]}
+        if self.holders.election and (why := self.holders.election.why_outdated) and served:
+            self.missing.append(f"The announcements may be outdated: {why}.")
+        return sorted(rows.values(), key=lambda row: parse_range(row["address"] or ""))
+
+    def _service_row(self, address: str, served: ServedAddress) -> responses.AddressUse:
+        state = "unannounced" if served.reason or not served.nodes else "announced"
+        return {
+            **new_row(address, [User("service", name) for name in served.services], served.why),
+            "state": "in-use" if served.mode == "none" else state,
+            # These lists are always short, because 1,000 nodes can each announce 2,000 addresses.
+            "nodes": nsmallest(NAMED_MAX, served.nodes),
+            "node_count": len(served.nodes),
+            "standby": nsmallest(NAMED_MAX, served.standby),
+            "standby_count": len(served.standby),
+            "interface": served.device,
+        }
+
+    async def _allocation_row(self, allocation: responses.Allocation, address: str) -> responses.AddressUse:
+        users = await self.holders.users_of(allocation)
+        row = new_row(address, users)
+        if users[0].kind == "service":
+            if MANAGED_BY_SERVICES not in allocation["labels"].items():
+                return row
+            election = self.holders.election
+            why = election.why_outdated if election else "this daemon runs without --kubernetes"
+            return {**row, "state": "unknown", "why": why or "this daemon sees no Service with the address"}
+        interface = interface_of(allocation["key"]) or allocation["labels"].get(INTERFACE_LABEL, "")
+        row["interface"] = interface.rpartition("/")[2]
+        row["assignment"] = "sticky" if allocation["name"] else ""
+        if allocation["key"].startswith(IDLE_NAME_PREFIX):
+            return {**row, "state": "kept"}
+        if allocation["cluster_key"] or users[0].kind == "claim":
+            return row  # the daemon that has the allocation is not where the address is used
+        return {**row, "nodes": [allocation["node"]], "node_count": 1}
+
+    async def add_earlier(self, query: GetHistory) -> None:
+        """Adds the allocations that have ended."""
+        ended = [
+            (entry.until, allocation_document(entry.allocation))
+            for member in (await self.holders.ask(query)).responses
+            if isinstance(member.response, History)
+            for entry in member.response.entries
+            if entry.until is not None
+        ]
+        self.earlier += [
+            {
+                "address": address["range"],
+                "users": [_subject(user_in(allocation))],
+                "since": allocation["since"],
+                "until": time_text(until),
+            }
+            for until, allocation in sorted(ended, key=lambda pair: -pair[0])
+            for address in allocation["addresses"]
+            if query.address is None or contains(address["range"], query.address)
+        ]
+
+    async def check_cluster(self) -> responses.ClusterCheck:
+        """Returns the problems of the whole cluster. Its cost grows with the cluster."""
+        wait_s = self.holders.wait_s
+        check = await check_cluster(self.app, self.ask, Inspection(), wait_s, rescans=not self._is_cached)
+        self.holders.note_unanswered(check["unanswered"])
+        unchecked = (it for it in check["problems"] if it["kind"] == "kubernetes-unchecked")
+        self.missing += [problem["summary"] for problem in unchecked]
+        return check
+
+    async def add_findings_of_nodes(self, name: str, *, audits: bool) -> None:
+        """
+        Adds the findings of the nodes in `addresses` that mention the subject, or that affect all traffic.
+
+        With `audits`, the nodes also check their allocations, which takes longer the more they have.
+        """
+        names = {name, *(row["address"] or "" for row in self.addresses)}
+        query = GetReport(check=audits, inspection=Inspection())
+        nodes = dict.fromkeys(node for row in self.addresses for node in row["nodes"])
+        found: dict[Problem, list[str]] = {}
+        for node, problems in zip(
+            nodes, await asyncio.gather(*(self._problems_of(node, query) for node in nodes)), strict=True
+        ):
+            for problem in problems:
+                is_outage = classify(problem.kind)[:2] == ("network", "critical") and not problem.subject
+                if is_outage or problem.kind == NOT_READY or mentions(problem, names):
+                    found.setdefault(problem, []).append(node)
+        self.findings += [
+            ClusterProblem(it.kind, it.detail, it.subject, it.causes, it.advice, tuple(affected))
+            for it, affected in found.items()
+        ]
+
+    async def _problems_of(self, node: str, query: GetReport) -> Sequence[Problem]:
+        try:
+            replies = await self.holders.ask(query, [node])
+        except NodeRefusalError:
+            return ()  # the node has no daemon
+        for report in (member.response for member in replies.responses):
+            if isinstance(report, MemberReport):
+                return report.problems or (report.network.findings if report.network else ())
+        return ()
+
+    def add_finding(self, finding: ClusterProblem) -> None:
+        """Adds a finding of this daemon, unless it is acknowledged."""
+        self.findings += self.app[FINDINGS].unacknowledged([finding])
+
+
+def new_row(address: str | None, users: Iterable[User], why: str = "") -> responses.AddressUse:
+    """Returns a row for an address that is in use, or for a pending Service if the address is None."""
+    return {
+        "address": address,
+        "pool": None,
+        "users": [*map(_subject, users)],
+        "state": "in-use" if address else "pending",
+        "why": why,
+        "nodes": [],
+        "node_count": 0,
+        "standby": [],
+        "standby_count": 0,
+        "interface": "",
+        "assignment": "",
+        "since": None,
+    }
+
+
+def mentions(problem: Problem, names: Collection[str]) -> bool:
+    """Returns whether a finding is about one of these addresses, or names with a namespace."""
+    words = {problem.subject, *(word for word in _WORD.findall(problem.summary) if not word.isalpha())}
+    return any(word and word in names for word in words)
+
+
+def _subject(user: User) -> responses.Subject:
+    return {"kind": user.kind, "name": user.name}
+
+
+def contains(text: str, address: tuple[int, int]) -> bool:
+    """Returns whether an address or block, given as text, contains an address."""
+    family, addresses = parse_range(text)
+    return family == address[0] and address[1] in addresses

@@ -1,0 +1,165 @@
+"""Finds out what a name refers to, and responds with its description."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection
+from functools import partial
+
+from aiohttp import web
+
+from ring.address import format_address
+from weaveipam.client import responses
+from weaveipam.client.documents import SUBJECT_KINDS
+from weaveipam.client.silent_members import names_of
+from weaveipam.core.protocol.keys import User
+from weaveipam.core.protocol.name_pools import is_automatic_name
+from weaveipam.core.protocol.requests import Ask, Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import GetAllocations
+from weaveipam.core.protocol.requests.pools import GetNetworks, GetPools, Networks, PoolList
+from weaveipam.core.protocol.requests.status import GetMembers, MemberList, MemberView
+from weaveipam.core.protocol.wording import did_you_mean
+from weaveipam.daemon.http import schema
+from weaveipam.daemon.http.describe import users
+from weaveipam.daemon.http.describe.addresses import describe_address
+from weaveipam.daemon.http.describe.nodes import describe_node
+from weaveipam.daemon.http.describe.pools import describe_pool
+from weaveipam.daemon.http.describe.report import Report
+from weaveipam.daemon.http.fields import Fields
+from weaveipam.daemon.http.history import parse_logged_address
+from weaveipam.daemon.http.holders import USER_KINDS, Holders, contains_text, is_named, user_in
+from weaveipam.daemon.http.member_queries import MemberQueries
+from weaveipam.daemon.http.operations import routes_of
+from weaveipam.daemon.http.replies import NodeRefusalError, as_json, expect_response
+from weaveipam.errors import RequestError
+
+_WORKLOADS = ("service", "pod")
+
+
+def routes(ask: Ask) -> list[web.RouteDef]:
+    """Returns the route `/v1/cluster/describe`."""
+    return routes_of(describe=partial(_describe, MemberQueries(ask)))
+
+
+async def _describe(members: MemberQueries, request: web.Request, params: Fields) -> web.Response:
+    name, kind = request.match_info["name"], params["kind"]
+    schema.lookup_request(name, None)  # rejects a name that is too long
+    holders = Holders(members, request.app, params["wait"])
+    report = Report(request.app, holders, is_full=params["all"], is_cached=params["cached"])
+    if kind in (None, "address") and (address := parse_logged_address(name)):
+        await describe_address(report, *address)
+        return as_json(report.document(User("address", format_address(*address))))
+    if kind == "address":
+        raise RequestError(f"{name} is not an IP address")
+    return as_json(await _describe_name(report, name, [kind] if kind else SUBJECT_KINDS))
+
+
+async def _describe_name(report: Report, name: str, kinds: Collection[str]) -> responses.Description:
+    """Describes the only thing with a name, or lists the matches. Raises NodeRefusalError without any."""
+    found: dict[User, list[responses.Allocation]]
+    if len(kinds) == 1 and min(kinds) in _WORKLOADS and "/" in name:
+        found, known = {User(min(kinds), name): []}, []  # this needs no search
+    else:
+        known = await _pools_and_nodes(report, kinds)
+        found = {it: [] for it in known if it.name == name} | await _find_users(report, name, kinds)
+    if not found:
+        similar = await _find_similar(report, name, kinds, known)
+        found = {it: allocations for it, allocations in similar.items() if is_named(it.name, name)}
+        if not found and (former := await _find_former_user(report, name, kinds)):
+            return report.document(former)
+        if not found and similar:
+            return report.document(None, sorted(similar))
+    if len(found) > 1:
+        return report.document(None, sorted(found))
+    for subject, allocations in found.items():
+        if await _describe_subject(report, subject, allocations):
+            return report.document(subject)
+    raise NodeRefusalError(Refusal(Reason.NOT_FOUND, _not_found(report, name, kinds, known)))
+
+
+async def _describe_subject(report: Report, subject: User, allocations: list[responses.Allocation]) -> bool:
+    """Fills in the report, and returns whether the subject exists."""
+    match subject.kind:
+        case "service":
+            return await users.describe_service(report, subject.name)
+        case "pod":
+            return await users.describe_pod(report, subject.name)
+        case "pool":
+            for use in (await expect_response(report.ask, GetPools((subject.name,)), PoolList)).pools:
+                await describe_pool(report, use.pool)
+                return True
+            return False
+        case "node":
+            if member := (await _read_members(report)).get(subject.name):
+                await describe_node(report, member)
+            return member is not None
+    return await users.describe_other(report, subject.name, allocations)
+
+
+async def _read_members(report: Report) -> dict[str, MemberView]:
+    """Returns the latest identity of each member, by name."""
+    listed = await expect_response(report.ask, GetMembers(), MemberList)
+    return {member.peer.name: member for member in listed.members if not member.removed}
+
+
+async def _pools_and_nodes(report: Report, kinds: Collection[str]) -> list[User]:
+    known = []
+    if "pool" in kinds:
+        networks = (await expect_response(report.ask, GetNetworks(), Networks)).networks
+        known += [User("pool", name) for it in networks for name in it.pools if not is_automatic_name(name)]
+    if "node" in kinds:
+        known += [User("node", name) for name in await _read_members(report)]
+    return known
+
+
+async def _find_users(
+    report: Report, name: str, kinds: Collection[str]
+) -> dict[User, list[responses.Allocation]]:
+    """Returns the users with a name, which can lack its namespace, and their allocations."""
+    searches = (
+        report.read_kubernetes(lambda reader, kind=kind: reader.search(kind, name))  # type: ignore[misc] # a default
+        for kind in _WORKLOADS
+        if kind in kinds
+    )
+    allocations, listed = await asyncio.gather(report.holders.named(name, kinds), asyncio.gather(*searches))
+    found: dict[User, list[responses.Allocation]] = {it: [] for part in listed for it in part or ()}
+    if "service" in kinds and (election := report.holders.election) and await election.addresses_of(name):
+        found[User("service", name)] = []
+    for allocation in allocations:
+        user = User("key", name) if allocation["key"] == name else user_in(allocation)
+        found.setdefault(user, []).append(allocation)
+    return found
+
+
+async def _find_similar(
+    report: Report, text: str, kinds: Collection[str], known: Collection[User]
+) -> dict[User, list[responses.Allocation]]:
+    """Returns the things whose names, keys or addresses contain a text. It reads all allocations."""
+    holders = report.holders
+    found: dict[User, list[responses.Allocation]] = {}
+    if "service" in kinds and holders.election:
+        services = {name for it in (await holders.election.served()).values() for name in it.services}
+        known = [*known, *(User("service", name) for name in services)]
+    if not set(USER_KINDS).isdisjoint(kinds):
+        peers, unanswered = await holders.members.choose_peers(None, everywhere=True)
+        holders.note_unanswered(unanswered)
+        for allocation in await holders.listing(GetAllocations(), peers, partial(contains_text, text=text)):
+            if (user := user_in(allocation)).kind in kinds:
+                found.setdefault(user, []).append(allocation)
+    return {it: [] for it in known if text.casefold() in it.name.casefold()} | found
+
+
+async def _find_former_user(report: Report, name: str, kinds: Collection[str]) -> User | None:
+    """Describes a user that only the history knows, and returns it."""
+    if set(USER_KINDS).isdisjoint(kinds) or not await users.describe_other(report, name, []):
+        return None
+    user = User(**report.earlier[0]["users"][0])
+    return user if user.name == name else User("key", name)
+
+
+def _not_found(report: Report, name: str, kinds: Collection[str], known: Collection[User]) -> str:
+    what = "nothing is" if len(kinds) > 1 else f"no {min(kinds).replace('service', 'Service')} is"
+    detail = f"{what} named {name}.{did_you_mean(name, (it.name for it in known))}"
+    if unanswered := report.holders.unanswered:
+        detail += f" It may be unknown only because there is no response from {names_of(unanswered)}."
+    return " ".join((detail, *report.missing))

@@ -255,7 +255,7 @@ async def create_service(rig: Rig, namespace: str, annotations: Object, **more: 
 
 async def test_the_examples_work(cluster: PodCluster) -> None:
     """The pool serves only its team, and the policy limits every annotation that can request static IPs."""
-    async with client_kinds.Services.running(cluster) as clients:
+    async with CLIENTS["Service"].running(cluster) as clients:
         await check_restricted_pool(clients.rig)
         await check_admission_policy(clients.rig)
 

@@ -32,13 +32,11 @@ _KINDS = {
     "ip": "address",
 }
 """The kinds, by the words that users of kubectl try."""
-_COLUMNS = {
-    "pool": "address used_by node? announced_by? state? age",
-    "node": "address used_by pool? standby? state?",
-    "service": "address pool announced_by? standby? state age",
-    "pod": "interface address pool node assignment? state? age",
-}
-_OTHER_COLUMNS = "address pool used_by node? announced_by? interface? assignment? state? age"
+POOL_COLUMNS = "address used_by node? announced_by? state? age"
+NODE_COLUMNS = "address used_by pool standby? state?"
+SERVICE_COLUMNS = "address pool standby? state age"
+POD_COLUMNS = "interface address pool node assignment? state? age"
+OTHER_COLUMNS = "address pool used_by node? interface? assignment? standby? state? age"
 
 
 @common(
@@ -95,19 +93,25 @@ def _print_description(document: responses.Description, subject: responses.Subje
     kind, uses = subject["kind"], document["addresses"]
     lines = [(kind.capitalize(), subject["name"]), *((it["label"], it["text"]) for it in document["facts"])]
     if kind not in ("pool", "node"):
-        lines += [("Announced by", _announced_by(use)) for use in uses if use["state"] == "announced"]
-        lines += [
-            ("Announcement", use["why"])
-            for use in uses
-            if use["why"] and not use["nodes"] and use["state"] != "unannounced"
-        ]
+        explained = (use for use in uses if use["why"] and use["state"] != "unannounced")
+        lines += [_announcement(use, len(uses)) for use in explained]
     for use in document["earlier"]:
         what = _users(use["users"]) if kind == "address" else use["address"]
         lines.append(("Earlier", f"{what}, until {use['until']}"))
     _print_lines(lines)
     if uses:
         print()
-        emit(document, Table(_COLUMNS.get(kind, _OTHER_COLUMNS), [_row(use, kind) for use in uses]))
+        emit(document, _table(kind, [_row(use, kind) for use in uses]))
+
+
+def _table(kind: str, rows: Sequence[Row]) -> Table:
+    tables = {
+        "pool": Table(POOL_COLUMNS, rows),
+        "node": Table(NODE_COLUMNS, rows),
+        "service": Table(SERVICE_COLUMNS, rows),
+        "pod": Table(POD_COLUMNS, rows),
+    }
+    return tables.get(kind, Table(OTHER_COLUMNS, rows))
 
 
 def _row(use: responses.AddressUse, kind: str) -> Row:
@@ -127,11 +131,12 @@ def _row(use: responses.AddressUse, kind: str) -> Row:
     }
 
 
-def _announced_by(use: responses.AddressUse) -> str:
-    if use["node_count"] > 1:
-        return f"{_nodes(use['nodes'], use['node_count'])}, because {use['why']}"
+def _announcement(use: responses.AddressUse, address_count: int) -> tuple[str, str]:
+    """Returns the line that says which nodes announce a Service's address, and why."""
+    nodes = _nodes(use["nodes"], use["node_count"]) or ("unknown" if use["state"] == "unknown" else "no node")
     interface = f" on {use['interface']}" if use["interface"] else ""
-    return f"{use['nodes'][0]}{interface}: {use['why']}"
+    address = f" ({use['address']})" if address_count > 1 else ""
+    return "Announced by", f"{nodes}{interface}{address}, because {use['why']}"
 
 
 def _users(users: Sequence[responses.Subject], *, with_kind: bool = True) -> str:

@@ -298,6 +298,9 @@ class _Decision:
             if first.external_ipam:
                 return first
         message = f"{ip} is in no group, and in no pool for Services. Add it to one, or ask for another one"
+        for source in self._state.catalog.pools.values():
+            if source.pool and source.pool.range_with(ip.family, ip.addresses.start):
+                message = f"{source} never allocates {ip}. Ask for another address"
         raise WaitError("AddressNotInPool", message)
 
     def _check_available(self, ip: AddressRange, source: AddressSource) -> None:

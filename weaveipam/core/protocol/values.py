@@ -357,6 +357,10 @@ class Pool:
         """Whether the controller derives the pool's ranges from NADs. See `NAD_NAMESPACE_LABEL`."""
         return self.manual and not self.services and bool(self.label(NAD_NAMESPACE_LABEL))
 
+    def range_with(self, family: Family, address: int) -> PoolRange | None:
+        """Returns the range that contains an address, even if it excludes the address, or None."""
+        return next((part for part in self.ranges if part.family is family and address in part.range), None)
+
     def label(self, key: str) -> str:
         """Returns the value of a label, or an empty string if the pool does not have it."""
         return next((text for name, text in self.labels if name == key), "")

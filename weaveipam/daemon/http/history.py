@@ -107,7 +107,7 @@ def why_empty(query: GetHistory, pools: Sequence[Pool], *, has_gaps: bool) -> st
         subject = f"a key, pod, Service or container named {query.user}"
     else:
         (family, address), subject = query.address, format_address(*query.address)
-        if not any(part.family is family and address in part.range for pool in pools for part in pool.ranges):
+        if not any(pool.range_with(family, address) for pool in pools):
             return f"Nothing was found, and {subject} is in none of the current pools."
     if has_gaps:
         return f"Nothing was found for {subject} in the available history."

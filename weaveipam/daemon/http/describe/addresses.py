@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ring.address import Family, Range, format_address, meeting
-from weaveipam.client.cluster_problems import ClusterProblem
+from ring.ring import Peer
 from weaveipam.config.range_drafts import written_of
 from weaveipam.core.protocol.holds import held_in
 from weaveipam.core.protocol.name_pools import is_automatic
@@ -11,8 +11,8 @@ from weaveipam.core.protocol.requests.allocation import GetAllocations, Lookup, 
 from weaveipam.core.protocol.requests.history import GetHistory
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList, PoolUse
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, PoolRange
-from weaveipam.daemon.http.describe.report import Report, contains, mentions
-from weaveipam.daemon.http.describe.users import explain_outage, fill_in_pools
+from weaveipam.daemon.http.describe.report import Report, contains
+from weaveipam.daemon.http.describe.users import explain_outage
 from weaveipam.daemon.http.replies import expect_response
 
 
@@ -22,7 +22,7 @@ async def describe_address(report: Report, family: Family, address: int) -> None
     places = await _find_pools(report, family, address)
     allocations = [
         allocation
-        for use, _ in places
+        for use, _, _ in places
         for allocation in await holders.listing(
             GetAllocations(network=use.pool.network, address=(family, address))
         )
@@ -31,9 +31,8 @@ async def describe_address(report: Report, family: Family, address: int) -> None
     rows = await report.rows(allocations, served)
     # An allocation can have other addresses too.
     report.addresses = [row for row in rows if contains(row["address"] or "", (family, address))]
-    await fill_in_pools(report)
     role = await election.role_of(text) if election else ""
-    for use, part in places:
+    for use, part, _ in places:
         if all(row["pool"] != use.pool.name for row in report.addresses):
             network = "" if use.pool.network == DEFAULT_NETWORK else f", in the network {use.pool.network}"
             report.say("Pool", f"{use.pool.name}{network}")
@@ -44,20 +43,20 @@ async def describe_address(report: Report, family: Family, address: int) -> None
         report.say("Rule", f"No pool contains it. It is {role}." if role else "No pool contains it.")
     explain_outage(report)
     await report.add_earlier(GetHistory(address=(family, address)))
-    services = {user["name"] for row in report.addresses for user in row["users"]}
-    problems = map(ClusterProblem.of, (await report.check_cluster())["problems"])
-    report.findings += [it for it in problems if mentions(it, [text]) or services.intersection(it.services)]
+    # The owner of an address is the one to notice that it is in use twice.
+    await report.add_findings_of_nodes(text, *(owner.name for *_, owner in places if owner), audits=True)
 
 
-async def _find_pools(report: Report, family: Family, address: int) -> list[tuple[PoolUse, PoolRange]]:
-    """Returns the innermost pool and range with an address, in each network that has it."""
+async def _find_pools(
+    report: Report, family: Family, address: int
+) -> list[tuple[PoolUse, PoolRange, Peer | None]]:
+    """Returns the innermost pool with an address, its range and its owner, in each network that has it."""
     places = []
     for use in (await expect_response(report.ask, GetPools(), PoolList)).pools:
-        for part in use.pool.ranges:
-            if part.family is family and address in part.range and not is_automatic(use.pool):
-                result = await report.ask(Lookup(address=(family, address), network=use.pool.network))
-                if isinstance(result, LookupResult) and result.pool == use.pool.name:
-                    places.append((use, part))
+        if (part := use.pool.range_with(family, address)) and not is_automatic(use.pool):
+            result = await report.ask(Lookup(address=(family, address), network=use.pool.network))
+            if isinstance(result, LookupResult) and result.pool == use.pool.name:
+                places.append((use, part, result.owner))
     return places
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.client.silent_members import short_time
 from weaveipam.core.protocol.findings import POOL_FULL
@@ -16,6 +18,7 @@ from weaveipam.core.protocol.wording import short_count
 from weaveipam.core.rules import RULES
 from weaveipam.daemon.http.describe.report import Report
 from weaveipam.daemon.http.replies import expect_response
+from weaveipam.daemon.kubernetes.services.model import ServedAddress
 
 
 async def describe_node(report: Report, member: MemberView) -> None:
@@ -27,11 +30,7 @@ async def describe_node(report: Report, member: MemberView) -> None:
     served = await holders.election.served() if holders.election else {}
     announced = {address: entry for address, entry in served.items() if name in entry.nodes}
     if served:
-        alone = sum(len(it.nodes) == 1 and not it.standby for it in announced.values())
-        takeover = f"no other node can take over {alone}" if alone else "other nodes can take over"
-        report.say(
-            "Announces", f"{_count(len(announced), 'address')}, and {takeover}" if announced else "nothing"
-        )
+        report.say("Announces", _announces(announced.values()))
     report.addresses = await report.rows([], announced)
     if own is None:
         report.say("Pods", "unknown")
@@ -40,6 +39,15 @@ async def describe_node(report: Report, member: MemberView) -> None:
     report.say("Quorum", await _quorum(report, member))
     problems = map(ClusterProblem.of, (await report.check_cluster())["problems"])
     report.findings += [it for it in problems if name in it.nodes and it.kind != POOL_FULL]
+
+
+def _announces(announced: Collection[ServedAddress]) -> str:
+    if not announced:
+        return "nothing"
+    count = _count(len(announced), "address")
+    if alone := sum(len(it.nodes) == 1 and not it.standby for it in announced):
+        return f"{count}, including {alone} that no other node can take over now"
+    return f"{count}, which other nodes can take over"
 
 
 def _state(member: MemberView, own: MemberReport | None) -> str:

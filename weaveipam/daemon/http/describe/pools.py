@@ -6,7 +6,7 @@ import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
 
-from ring.address import Family, Range, format_range, parse_address
+from ring.address import Family, Range, format_range
 from weaveipam.client import responses
 from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.config.pool_definition import range_tables
@@ -18,7 +18,7 @@ from weaveipam.core.protocol.requests.remote import GetReport
 from weaveipam.core.protocol.values import MANAGED_BY_LABEL, Pool
 from weaveipam.core.protocol.wording import short_count
 from weaveipam.daemon.http.cluster_reports import read_usage
-from weaveipam.daemon.http.describe.report import ROWS_MAX, Report, mentions, new_row
+from weaveipam.daemon.http.describe.report import ROWS_MAX, Report, mentions, new_row, pool_with, words_in
 from weaveipam.daemon.http.pool_origins import find_origins
 from weaveipam.daemon.kubernetes.check.services import CONTROLLER_DOWN, PENDING
 
@@ -64,13 +64,13 @@ async def describe_pool(report: Report, pool: Pool) -> None:
     for counts in usage:
         report.say(f"IPv{counts['family']} usage" if usage[1:] else "Usage", _usage(counts))
     served = await holders.election.served() if holders.election and pool.holds_services else {}
-    served = {address: entry for address, entry in served.items() if _contains(pool, address)}
+    served = {address: entry for address, entry in served.items() if pool_with([pool], address)}
     rows = await report.rows(await _first_allocations(report, pool, usage), served)
-    for row in rows:
-        row["pool"] = row["pool"] or pool.name
     check = await report.check_cluster()
     services = {name for entry in served.values() for name in entry.services}
-    pending = [*_pending_rows(pool, check["findings"], services)] if pool.holds_services else []
+    pending: list[responses.AddressUse] = []
+    if pool.holds_services:
+        pending += _pending_rows(pool, await report.service_pools(), check["findings"], services)
     report.addresses = [*pending, *(row for row in rows if row["pool"] == pool.name)]
     services.update(row["users"][0]["name"] for row in pending)
     report.findings += [
@@ -140,11 +140,6 @@ def _usage(counts: responses.ClusterPool) -> str:
     return ", ".join(f"{short_count(count)} {name}" for name, count in figures.items())
 
 
-def _contains(pool: Pool, text: str) -> bool:
-    family, address = parse_address(text)
-    return any(part.family is family and address in part.range for part in pool.ranges)
-
-
 async def _first_allocations(
     report: Report, pool: Pool, usage: Sequence[responses.ClusterPool]
 ) -> list[responses.Allocation]:
@@ -164,14 +159,14 @@ async def _first_allocations(
 
 
 def _pending_rows(
-    pool: Pool, findings: Sequence[responses.KubernetesFinding], served: set[str]
+    pool: Pool, pools: Sequence[Pool], findings: Sequence[responses.KubernetesFinding], served: set[str]
 ) -> Iterator[responses.AddressUse]:
-    """Yields the pending Services, except those whose reason names only other pools."""
+    """Yields the pending Services, except those whose reason names only other `pools` or their addresses."""
     for finding in findings:
         if finding["kind"] not in (PENDING, CONTROLLER_DOWN):
             continue
         why = finding["cause"].partition(" no address: ")[2] or finding["cause"]
-        named = set(_POOL_NAME.findall(why)) - {"serves", "or"}
-        if pool.name in named or not named:
+        named = {*_POOL_NAME.findall(why), *(pool_with(pools, word) for word in words_in(why))}
+        if pool.name in named or named.isdisjoint(other.name for other in pools):
             for name in sorted(set(finding["services"]) - served):
                 yield new_row(None, [User("service", name)], why.removesuffix("."))

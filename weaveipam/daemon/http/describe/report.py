@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from contextlib import suppress
 from heapq import nsmallest
 from typing import TypeVar
 
 from aiohttp import web
 
-from ring.address import parse_range
+from ring.address import parse_address, parse_range
 from weaveipam.client import responses
 from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.client.silent_members import names_of
@@ -20,13 +21,14 @@ from weaveipam.core.protocol.keys import IDLE_NAME_PREFIX, User, interface_of
 from weaveipam.core.protocol.requests.history import GetHistory, History
 from weaveipam.core.protocol.requests.network import Inspection
 from weaveipam.core.protocol.requests.remote import GetReport, MemberReport
-from weaveipam.core.protocol.values import DEFAULT_NETWORK, INTERFACE_LABEL, MANAGED_BY_SERVICES
+from weaveipam.core.protocol.requests.status import GetServicePools, ServicePools
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, INTERFACE_LABEL, MANAGED_BY_SERVICES, Pool
 from weaveipam.core.protocol.wording import NAMED_MAX
 from weaveipam.daemon.http.check import FINDINGS
 from weaveipam.daemon.http.cluster_reports import check_cluster
 from weaveipam.daemon.http.documents import allocation_document, time_text
 from weaveipam.daemon.http.holders import Holders, user_in
-from weaveipam.daemon.http.replies import NodeRefusalError
+from weaveipam.daemon.http.replies import NodeRefusalError, expect_response
 from weaveipam.daemon.kubernetes.services.model import ServedAddress
 from weaveipam.daemon.kubernetes.workloads import WorkloadReader
 from weaveipam.errors import ConfigError
@@ -128,8 +130,10 @@ class Report:
         """
         allocations = [*allocations]
         served = await self.holders.served(allocations) | (served or {})
+        pools = await self.service_pools() if served else ()
         rows = {
-            (DEFAULT_NETWORK, address): self._service_row(address, entry) for address, entry in served.items()
+            (DEFAULT_NETWORK, address): _service_row(address, entry, pool_with(pools, address))
+            for address, entry in served.items()
         }
         for allocation in allocations:
             for address in allocation["addresses"]:
@@ -140,18 +144,9 @@ class Report:
             self.missing.append(f"The announcements may be outdated: {why}.")
         return sorted(rows.values(), key=lambda row: parse_range(row["address"] or ""))
 
-    def _service_row(self, address: str, served: ServedAddress) -> responses.AddressUse:
-        state = "unannounced" if served.reason or not served.nodes else "announced"
-        return {
-            **new_row(address, [User("service", name) for name in served.services], served.why),
-            "state": "in-use" if served.mode == "none" else state,
-            # These lists are always short, because 1,000 nodes can each announce 2,000 addresses.
-            "nodes": nsmallest(NAMED_MAX, served.nodes),
-            "node_count": len(served.nodes),
-            "standby": nsmallest(NAMED_MAX, served.standby),
-            "standby_count": len(served.standby),
-            "interface": served.device,
-        }
+    async def service_pools(self) -> Sequence[Pool]:
+        """Returns the pools for Services, including the one for the ranges of ServiceGroups."""
+        return (await expect_response(self.ask, GetServicePools(with_groups=True), ServicePools)).pools
 
     async def _allocation_row(self, allocation: responses.Allocation, address: str) -> responses.AddressUse:
         users = await self.holders.users_of(allocation)
@@ -201,22 +196,26 @@ class Report:
         self.missing += [problem["summary"] for problem in unchecked]
         return check
 
-    async def add_findings_of_nodes(self, name: str, *, audits: bool) -> None:
+    async def add_findings_of_nodes(self, name: str, *others: str, audits: bool) -> None:
         """
-        Adds the findings of the nodes in `addresses` that mention the subject, or that affect all traffic.
+        Adds the findings that mention the subject, or that affect all traffic of its nodes.
 
-        With `audits`, the nodes also check their allocations, which takes longer the more they have.
+        Only the nodes in `addresses` and the `others` are asked. With `audits`, they also check their
+        allocations, which takes longer the more they have.
         """
         names = {name, *(row["address"] or "" for row in self.addresses)}
         query = GetReport(check=audits, inspection=Inspection())
-        nodes = dict.fromkeys(node for row in self.addresses for node in row["nodes"])
+        own_nodes = [node for row in self.addresses for node in row["nodes"]]
+        nodes = dict.fromkeys((*own_nodes, *others))
         found: dict[Problem, list[str]] = {}
         for node, problems in zip(
             nodes, await asyncio.gather(*(self._problems_of(node, query) for node in nodes)), strict=True
         ):
             for problem in problems:
                 is_outage = classify(problem.kind)[:2] == ("network", "critical") and not problem.subject
-                if is_outage or problem.kind == NOT_READY or mentions(problem, names):
+                if (node in own_nodes and (is_outage or problem.kind == NOT_READY)) or mentions(
+                    problem, names
+                ):
                     found.setdefault(problem, []).append(node)
         self.findings += [
             ClusterProblem(it.kind, it.detail, it.subject, it.causes, it.advice, tuple(affected))
@@ -256,9 +255,37 @@ def new_row(address: str | None, users: Iterable[User], why: str = "") -> respon
     }
 
 
+def _service_row(address: str, served: ServedAddress, pool: str | None) -> responses.AddressUse:
+    state = "unannounced" if served.reason or not served.nodes else "announced"
+    return {
+        **new_row(address, [User("service", name) for name in served.services], served.why),
+        "pool": pool,
+        "state": "in-use" if served.mode == "none" else state,
+        # These lists are always short, because 1,000 nodes can each announce 2,000 addresses.
+        "nodes": nsmallest(NAMED_MAX, served.nodes),
+        "node_count": len(served.nodes),
+        "standby": nsmallest(NAMED_MAX, served.standby),
+        "standby_count": len(served.standby),
+        "interface": served.device,
+    }
+
+
+def pool_with(pools: Iterable[Pool], text: str) -> str | None:
+    """Returns the name of the pool that contains an address. None if there is none, or for other text."""
+    with suppress(ValueError):
+        address = parse_address(text)
+        return next((pool.name for pool in pools if pool.range_with(*address)), None)
+    return None
+
+
+def words_in(text: str) -> list[str]:
+    """Splits a sentence into words, names and addresses."""
+    return _WORD.findall(text)
+
+
 def mentions(problem: Problem, names: Collection[str]) -> bool:
     """Returns whether a finding is about one of these addresses, or names with a namespace."""
-    words = {problem.subject, *(word for word in _WORD.findall(problem.summary) if not word.isalpha())}
+    words = {problem.subject, *(word for word in words_in(problem.summary) if not word.isalpha())}
     return any(word and word in names for word in words)
 
 

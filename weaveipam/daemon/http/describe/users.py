@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from ring.address import format_address, parse_address
+from ring.address import format_address
 from ring.ring import Peer
 from weaveipam.client import responses
 from weaveipam.client.silent_members import short_time
 from weaveipam.core.protocol.keys import idle_name_key
-from weaveipam.core.protocol.requests.allocation import GetAllocations, Lookup, LookupResult
+from weaveipam.core.protocol.requests.allocation import GetAllocations
 from weaveipam.core.protocol.requests.history import GetHistory
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.wording import listed
@@ -30,7 +30,6 @@ async def describe_service(report: Report, name: str) -> bool:
     else:
         allocations = await holders.at(service.addresses or served)
     report.addresses = await report.rows(allocations, served)
-    await fill_in_pools(report)
     if not report.addresses:
         return await _describe_without_address(report, name, service)
     sharers = {user["name"]: None for row in report.addresses for user in row["users"]}
@@ -55,14 +54,6 @@ def explain_outage(report: Report) -> None:
         report.say("Reason", f"Clients cannot reach {row['address']}: {why}.")
         report.say("Fix", f"{fix}." if fix else _CHECK_NODES)
         return
-
-
-async def fill_in_pools(report: Report) -> None:
-    """Adds the pools of the Service addresses whose allocations are unknown."""
-    for row in report.addresses:
-        if row["pool"] is None and row["address"]:
-            result = await report.ask(Lookup(address=parse_address(row["address"])))
-            row["pool"] = result.pool if isinstance(result, LookupResult) else None
 
 
 async def describe_pod(report: Report, name: str) -> bool:

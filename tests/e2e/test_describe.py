@@ -1,0 +1,323 @@
+"""Users find their own things by name and by address, with real daemons, controllers and announcements."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import AsyncIterator, Callable, Iterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, NamedTuple
+from urllib.parse import quote
+
+import pytest
+
+from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.hosts import forks
+from simulations.testbeds.hosts.announcing_cluster import AnnouncingCluster
+from simulations.testbeds.hosts.namespaces import why_unavailable
+from simulations.testbeds.installation import NAMESPACE
+from simulations.testbeds.waiting import async_wait_until
+from support.browser import browsing, chromium
+from support.client_kinds import (
+    AUTOMATIC,
+    CLIENTS,
+    NAMED,
+    STATIC,
+    TENANT,
+    ClientKind,
+    Lot,
+    Request,
+    Rig,
+    running_clients,
+)
+from support.machine_claims import DEPLOY
+from support.real_page import serving_ui
+from weaveipam.controller.leader_election import LeaderElection
+from weaveipam.controller.log import Log
+from weaveipam.controller.manager import in_background
+from weaveipam.controller.pools.deletion import POOLS
+from weaveipam.kube.client import EVENTS, PODS, Object
+from weaveipam.kube.discovery import LEASE, SLICES
+from weaveipam.kube.objects import condition_of
+from weaveipam.kube.service_status import SERVICES
+from weaveipam.system.clock import Clock
+
+pytestmark = [pytest.mark.slow, pytest.mark.root]
+
+NODES = ("node-1", "node-2", "node-3")
+LAN = {"ranges": ["172.30.0.200-172.30.0.219"], "services": "layer2", "exclude": ["172.30.0.205"]}
+WAIT_S = 90.0
+
+
+@dataclass
+class World:
+    """Three nodes with all kinds of client. Commands go to node-2, and the clients use node-1."""
+
+    cluster: AnnouncingCluster
+    clients: dict[str, ClientKind]
+
+    @property
+    def rig(self) -> Rig:
+        """The controller and the administrator."""
+        return self.clients["HTTP"].rig
+
+    async def run(self, *words: str) -> str:
+        """Returns all output of a command, with single spaces between the words of a line."""
+        ran = await asyncio.to_thread(forks.run, "--socket", self.cluster.daemons["node-2"].socket, *words)
+        return "\n".join(" ".join(line.split()) for line in (ran.stdout + ran.stderr).splitlines())
+
+    async def ask(self, target: str) -> Any:
+        """Returns the response to a GET request."""
+        return await asyncio.to_thread(self.cluster.daemons["node-2"].ask, "GET", target)
+
+    async def describe(self, *words: str, shows: str = "") -> str:
+        """Returns the output of `describe`, once it contains a text."""
+        return await async_wait_until(
+            lambda: self.run("describe", *words), accept=lambda it: shows in it, pause_s=0.2, timeout_s=WAIT_S
+        )
+
+    async def until(self, read: Callable[[], Any]) -> Any:
+        """Lets the controller work until an async function returns something, and returns that."""
+        await self.rig.controller.hasten(read, pause_s=0.1, timeout_s=WAIT_S)
+        return await read()
+
+    async def add_pool(self, name: str, spec: Object) -> None:
+        """Creates a WeavePool, and waits until it is ready."""
+
+        async def is_ready() -> bool:
+            return condition_of((await self.rig.objects(POOLS, None))[name], "Ready").get("status") == "True"
+
+        await self.rig.apply(POOLS, name, spec, None)
+        await self.until(is_ready)
+
+    async def add_service(self, name: str, port: int = 80, policy: str = "Cluster", **notes: str) -> None:
+        """Creates a Service without endpoints. `notes` are our annotations."""
+        spec = {"type": "LoadBalancer", "ports": [{"port": port}], "selector": {"app": name}}
+        annotations = {f"weaveipam.io/{key.replace('_', '-')}": text for key, text in notes.items()}
+        await self.rig.apply(
+            SERVICES, name, {**spec, "externalTrafficPolicy": policy}, annotations=annotations
+        )
+
+    async def address_of(self, service: str) -> str:
+        """Waits for the address of a Service."""
+
+        async def read() -> str:
+            status = (await self.rig.objects(SERVICES))[service]["status"]
+            return next((it["ip"] for it in status["loadBalancer"].get("ingress", ())), "")
+
+        return str(await self.until(read))
+
+    async def start_endpoint(self, service: str, node: str) -> None:
+        """Gives a Service a ready endpoint on a node."""
+        metadata = {"name": service, "labels": {"kubernetes.io/service-name": service}}
+        endpoints = [{"addresses": ["10.32.0.9"], "nodeName": node}]
+        new = {"metadata": metadata, "addressType": "IPv4", "endpoints": endpoints}
+        await self.rig.admin.create(SLICES[0], new, TENANT)
+
+    async def announce_elsewhere(self, address: str, *services: str) -> str:
+        """Makes a node announce an address that neither owns it nor has its allocation, and returns it."""
+        lookup = await self.ask(f"/v1/cluster/lookup/{address}")
+        node = min(set(NODES) - {lookup["owner"], lookup["found"][0]["node"]})
+        for service in services:
+            await self.start_endpoint(service, node)
+        await self.describe(address, shows=f"Announced by: {node}")
+        return node
+
+
+@pytest.fixture
+def cluster(
+    own_api_server: ApiServer, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[AnnouncingCluster]:
+    """Three running nodes, with production timings so that CPU load makes none of them seem dead."""
+    if why := why_unavailable():
+        pytest.skip(why)
+    directory = tmp_path_factory.mktemp("describe")
+    (config := directory / "config.toml").write_text("wait_for_api_server = true\n")
+    with AnnouncingCluster(directory, own_api_server.kubeconfig, 3, "lan") as started:
+        for daemon in started.daemons.values():
+            daemon.plan = replace(daemon.plan, config=config)
+        started.allow(DEPLOY / "services" / "node-rights.yaml")
+        started.install_controller()
+        started.start(*NODES)
+        started.wait_for_profiles()
+        yield started
+
+
+@pytest.fixture
+async def world(cluster: AnnouncingCluster) -> AsyncIterator[World]:
+    """The cluster with its controller and the Service pool `lan`."""
+    async with running_clients(cluster, [*CLIENTS.values()]) as clients:
+        world = World(cluster, dict(zip(CLIENTS, clients, strict=True)))
+        clock, log = Clock(), world.rig.controller.reports.append
+        election = LeaderElection(world.rig.admin, NAMESPACE, LEASE, "test", Log(log, clock.now), clock)
+        async with in_background(election.run(asyncio.Event().wait)):  # shows the daemons a controller
+            await world.add_pool("lan", LAN)
+            yield world
+
+
+class Client(NamedTuple):
+    """A client that has an address."""
+
+    name: str
+    """The name that its user gave it."""
+    address: str
+    node: str = ""
+    """The node that all views must name."""
+
+
+async def serve(world: World, column: str, number: int) -> Client:
+    """Gives an address to one client of a kind, and returns it."""
+    kind, name = world.clients[column], f"client-{number}"
+    lot = Lot(f"lot-{number}", "172.30.0" if column == "Service group" else f"10.100.{number}")
+    if column == "Service":
+        await world.add_service(name)
+    else:
+        if not kind.has_range and column != "Network instance":
+            spec = {"ranges": [f"{lot.first}-{lot.last}"], "prefixLength": 24, **kind.pool_settings(lot)}
+            await world.add_pool(lot.name, spec)
+        await kind.offer(lot, lot.last)
+        await kind.start([Request(name, lot, NAMED if NAMED in kind.styles else AUTOMATIC)])
+    if column.startswith("Service"):
+        address = await world.address_of(name)
+        return Client(f"{TENANT}/{name}", address, await world.announce_elsewhere(address, name))
+    (address,) = await world.until(kind.addresses)
+    has_namespace = column not in ("gRPC", "Docker", "HTTP")
+    has_node = column not in ("Machine claim", "Network instance")
+    return Client(f"{TENANT}/{name}" if has_namespace else name, address, "node-1" if has_node else "")
+
+
+async def share(world: World) -> list[Client]:
+    """Returns two Services that share an address."""
+    for name, port in (("dns-tcp", 53), ("dns-udp", 54)):
+        await world.add_service(name, port, allow_shared_ip="dns")
+        address = await world.address_of(name)
+    node = await world.announce_elsewhere(address, "dns-tcp", "dns-udp")
+    return [Client(f"{TENANT}/{name}", address, node) for name in ("dns-tcp", "dns-udp")]
+
+
+async def test_each_kind_of_client_is_found_by_name_and_by_address(world: World, tmp_path: Path) -> None:
+    """`describe`, `lookup`, `history` and the web UI name the client, its address and its real node."""
+    clients = [await serve(world, column, number) for number, column in enumerate(CLIENTS, 1)]
+    clients += await share(world)
+
+    for client in clients:
+        (row,) = (await world.ask(f"/v1/cluster/describe/{client.address}"))["addresses"]
+        network = next(it["network"] for it in await world.ask("/v1/pools") if it["name"] == row["pool"])
+        assert row["nodes"] == client.node.split()
+        for subject in (client.name, client.address):
+            for command in (["describe"], ["lookup", "--network", network], ["history"]):
+                text = await world.run(*command, subject)
+                assert all(part in text for part in client), (command, subject, text)
+        assert client.address in await world.run("describe", client.name.rpartition("/")[2])
+
+    if chromium() is None:
+        pytest.skip("Chromium is not installed, so only the commands were tested")
+    with serving_ui(world.cluster.daemons["node-2"].socket) as url:
+        async with browsing(tmp_path / "browser") as page:
+            await page.open(url)
+            await page.wait_text("lan", "#pools")
+            for client in clients:
+                for subject in (client.name, client.address):
+                    await page.evaluate(f"location.hash = {json.dumps(f'find={quote(subject)}')}")
+                    await page.wait(f"document.getElementById('find').value === {json.dumps(subject)}")
+                    for part in client:
+                        await page.wait_text(part, "#found")
+
+
+async def test_services_pools_and_nodes(world: World) -> None:
+    """Descriptions give the state of Services with reasons and fixes, also while a node is down."""
+    restricted = {"manual": True, "restricted": True, "namespaceSelector": "team=shop"}
+    await world.add_pool("public", {"ranges": ["172.30.0.240/29"], "services": "layer2", **restricted})
+    await world.add_pool("routed", {"ranges": ["198.51.100.0/29"], "services": "none", "manual": True})
+    tcp, udp = await share(world)
+    await world.add_service("shop", pools="public")
+    await world.add_service("web", policy="Local")
+    web = await world.address_of("web")
+
+    text = await world.describe("service", "web", shows="Reason:")
+    assert f"Reason: Clients cannot reach {web}: no endpoint is ready.\nFix: Start the Service's pods" in text
+    await world.start_endpoint("web", "node-3")
+    await world.describe("svc", "web", "-n", TENANT, shows="Announced by: node-3 on eth0")
+    text = await world.describe("service", f"{TENANT}/shop", shows="is restricted")
+    assert "Address: none, for " in text
+    assert "Reason: Pool public is restricted, and serves only namespaces with team=shop" in text
+    assert "\nFix: Use another pool, or ask its administrator." in text
+    assert f"Shared with: {tcp.name}\n" in await world.describe(udp.name)
+    assert "serves only LoadBalancer" in await world.describe("service", "default/kubernetes")
+
+    text = await world.describe("pool", "lan", shows="2 used")
+    assert "Serves: Services, on layer 2\nDefined by: WeavePool lan\n" in text
+    assert "exclude: 172.30.0.205\nAccess: any Service\nUsage: 2 used, 17 free\n" in text
+    assert f"{tcp.address} {tcp.name}, {udp.name} {tcp.node} " in text
+    assert "shop" not in text
+    text = await world.describe("public")
+    assert "Access: only namespaces with team=shop (restricted), on request (manual)" in text
+    assert f"- {TENANT}/shop pending" in text
+    assert "service-pending" in text
+    assert "Rule: The pool's setting exclude lists it." in await world.describe("172.30.0.205")
+    await world.add_service("excluded", addresses="172.30.0.205")
+    await world.describe("service", "excluded", shows="Reason: Pool lan never allocates 172.30.0.205.")
+    assert "excluded" not in await world.describe("pool", "public")
+    assert f"- {TENANT}/excluded - pending" in await world.describe("pool", "lan")
+    assert "It is the address of the node node-1" in await world.describe("172.30.0.1")
+
+    # The labels of a shared address name only its first Service.
+    await world.rig.admin.delete(SERVICES, "dns-tcp", TENANT)
+    await world.describe(udp.address, shows=f"service {udp.name} ")
+    assert "not-found" in await world.run("lookup", tcp.name)
+    assert "not-found" in await world.run("describe", tcp.name)
+    for name, port in (("ntp", 123), ("nts", 4460)):
+        await world.add_service(name, port, pools="routed", allow_shared_ip="time")
+        routed = await world.address_of(name)
+    assert "another program" in await world.describe(routed, shows=f"{TENANT}/ntp, {TENANT}/nts")
+
+    text = await world.describe("node", "node-3")
+    assert "Announces: 1 address, including 1 that no other node can take over now\n" in text
+    assert "Quorum: kept without this node (2 of 3 voting members)" in text
+    await asyncio.to_thread(world.cluster.kill, "node-1")  # it has the allocations
+    assert "Pods: unknown" in await world.describe("node-1", shows="State: dead")
+    assert "Quorum: lost without this node (1 of 3" in await world.describe("node-3")
+    text = await world.describe("pool", "lan")
+    assert "Usage: 2 used, 17 free\n" in text
+    assert f"{web} {TENANT}/web node-3" in text
+    assert "Incomplete: There is no response from node-1 (dead" in text
+    assert f"{web} lan announced" in await world.describe("service", "web", shows="Announced by: node-3")
+
+    world.cluster.has_api_server = False
+    assert "Announced by: node-3" in await world.describe("service", f"{TENANT}/web", shows="cannot be read")
+
+
+async def test_pods(world: World) -> None:
+    """A pod's description has its interfaces, or why it has no address, and the addresses that it had."""
+    pods, admin, lot = world.clients["Pod"], world.rig.admin, Lot("blue", "10.100.1")
+    await world.add_pool(lot.name, {"ranges": [lot.subnet], **pods.pool_settings(lot)})
+    await pods.start([Request("fixed", lot, STATIC), Request("any", lot, NAMED)])
+    assert len(await pods.addresses()) == 2
+    containers = [{"name": "main", "image": "none"}]
+    for name, spec in {"new": {}, "host": {"hostNetwork": True}, "stuck": {"nodeName": "node-1"}}.items():
+        pod = await admin.create(
+            PODS, {"metadata": {"name": name}, "spec": {"containers": containers, **spec}}, TENANT
+        )
+    event = {
+        "metadata": {"name": "stuck"},
+        "involvedObject": {
+            "kind": "Pod",
+            "namespace": TENANT,
+            "name": "stuck",
+            "uid": pod["metadata"]["uid"],
+        },
+        "source": {"component": "kubelet"},
+        "reason": "FailedCreatePodSandBox",
+        "message": 'Failed to set up network for sandbox "4f": pod request rejected: there is no pool red',
+    }
+    await admin.create(EVENTS, event, TENANT)
+
+    assert f"eth0 {lot.last} blue node-1 static" in await world.describe("pod", f"{TENANT}/fixed")
+    assert " blue node-1 dynamic" in await world.describe("pod", "any")
+    assert "Reason: It is not scheduled to a node." in await world.describe("new")
+    assert "Reason: It has hostNetwork" in await world.describe("host")
+    assert "there is no pool red.\nFix: Correct the annotations" in await world.describe("stuck")
+    assert "Pods: 2, with 2 addresses" in await world.describe("node", "node-1")
+    await world.add_service("any")
+    assert f"pod {TENANT}/any\nservice {TENANT}/any" in await world.describe("any")

@@ -24,6 +24,7 @@ from simulations.testbeds.installation import install_controller
 from simulations.testbeds.waiting import async_wait_until
 from support.daemon_clients import Counting
 from support.loopback import own_place
+from support.management import Kubectl
 from support.manager import ManagerRun, managing
 from support.releases import PREVIOUS, AnyRelease, check_out
 from weaveipam import __version__
@@ -173,6 +174,25 @@ async def test_a_pool_with_a_node_gets_a_warning(
         item = await cluster.client.create(POOLS, {"kind": POOLS.name, **new("lan", ranges=["127.0.0.0/8"])})
         await cluster.until_reason("lan", "Ready")
         await cluster.until_told(item, {"Changed", "ContainsNode"})
+
+
+async def test_kubectl_shows_what_a_pool_serves(
+    api_server: ApiServer, daemon: Daemon, tmp_path: Path
+) -> None:
+    """The last column of `kubectl get` says whether a pool serves pods or Services, and follows an edit."""
+
+    def last_column() -> list[str]:
+        table = Kubectl(api_server.kubeconfig)("get", "weavepool", "lan")
+        return [line.split()[-1] for line in table.splitlines()]
+
+    async with controlled(api_server.kubeconfig, daemon, tmp_path / "kubeconfig") as cluster:
+        await cluster.client.create(POOLS, {"kind": POOLS.name, **new("lan", ranges=["10.77.0.0/24"])})
+        await cluster.until_reason("lan", "Ready")
+        assert last_column() == ["SERVES", "Pods"]
+
+        await cluster.client.patch(POOLS, "lan", {"spec": {"services": "layer2"}})
+        await cluster.until_reason("lan", "Ready")
+        assert last_column() == ["SERVES", "Services/layer2"]
 
 
 async def test_a_service_pool_that_cannot_work_is_not_ready(

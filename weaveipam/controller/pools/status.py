@@ -1,4 +1,4 @@
-"""Formats the usage counts in a WeavePool's `status`: exact for programs, abbreviated for `kubectl get`."""
+"""Formats the figures in a WeavePool's `status`: exact for programs, abbreviated for `kubectl get`."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ from collections.abc import Sequence
 from typing import Any, Literal, NotRequired, TypedDict
 
 from weaveipam.client.responses import ClusterPool
+from weaveipam.config.pool_definition import PoolDefinition
+from weaveipam.core.protocol.values import MANAGED_BY_LABEL
 from weaveipam.core.protocol.wording import listed, short_count
 from weaveipam.kube.client import Object
 
@@ -77,6 +79,14 @@ def short_ranges(ranges: Sequence[str]) -> str:
     """Formats the first few ranges, followed by the number of ranges that are omitted."""
     more = len(ranges) - RANGES_SHOWN
     return ",".join(ranges[:RANGES_SHOWN]) + (f",+{more}" if more > 0 else "")
+
+
+def describe_clients(table: PoolDefinition) -> str:
+    """Returns what a pool serves, without spaces. The ranges of ServiceGroups have no common mode."""
+    if mode := table.get("services"):
+        return f"Services/{mode}"
+    manager = table.get("labels", {}).get(MANAGED_BY_LABEL, "")
+    return {"services": "Services", "claims": "Machines"}.get(manager, "Pods")
 
 
 def describe_usage(rows: Sequence[ClusterPool]) -> str:

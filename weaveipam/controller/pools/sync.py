@@ -50,7 +50,7 @@ from weaveipam.controller.pools.spec import (
     table_of,
     usable_in,
 )
-from weaveipam.controller.pools.status import counts_of, short_ranges, status_of
+from weaveipam.controller.pools.status import counts_of, describe_clients, short_ranges, status_of
 from weaveipam.controller.pools.usage import PoolCounts, users_of
 from weaveipam.core.protocol.values import DIGEST_LABEL
 from weaveipam.core.protocol.wording import listed
@@ -323,6 +323,7 @@ class PoolSync:
         }
         if table := self._pools.tables.get(pool):
             status["ranges"] = short_ranges(ranges_of(table))
+            status["serves"] = describe_clients(table)
         return await self._objects.write_status(item, status)
 
 

@@ -49,6 +49,9 @@ spec:
           type: string
           priority: 1
           jsonPath: .status.conditions[?(@.type=="Ready")].message
+        - name: Serves
+          type: string
+          jsonPath: .status.serves
       schema:
         openAPIV3Schema:
           type: object
@@ -414,6 +417,10 @@ spec:
                 ranges:
                   type: string
                   description: The first few ranges, for display.
+                serves:
+                  type: string
+                  description: What the pool is for, for display. It is Pods, Machines, or Services with their
+                    mode, such as Services/layer2.
                 size:
                   type: string
                   description: The number of allocatable addresses, for display. Large numbers are rounded, so

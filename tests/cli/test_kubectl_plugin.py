@@ -149,6 +149,17 @@ def test_a_listing_of_one_node_says_so(tmp_path: Path) -> None:
         assert is_noted == ("only the allocations of n3" in done.stderr)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(("typed", "meant"), [("preflght", "preflight"), ("takeover", "take-over")])
+def test_a_mistyped_command_of_the_plugin_gets_a_suggestion(typed: str, meant: str) -> None:
+    """The plugin suggests its own commands without a cluster, because they run before the installation."""
+    command = [sys.executable, "-I", "-S", kubectl_plugin.__file__, typed]
+
+    done = subprocess.run(command, env={"PATH": ""}, capture_output=True, text=True, check=False)
+
+    assert (done.returncode, f"Did you mean {meant}?" in done.stderr) == (2, True)
+
+
 def test_it_has_the_syntax_of_the_python_of_macos() -> None:
     """The plugin's syntax is valid in Python 3.9, which macOS provides."""
     assert ast.parse(Path(kubectl_plugin.__file__).read_text(), feature_version=(3, 9)).body

@@ -90,6 +90,15 @@ def test_aliases_and_hidden_commands_work() -> None:
     assert "conflicts resolve" in known
 
 
+@pytest.mark.parametrize(
+    ("typed", "meant"), [("stauts", "status"), ("chek", "check"), ("pols", "pools"), ("Status", "status")]
+)
+def test_a_mistyped_command_gets_a_suggestion(typed: str, meant: str) -> None:
+    """A typo is a usage error that suggests the command, although its module has not been imported."""
+    with pytest.raises(click.UsageError, match=rf"^No such command '{typed}'\. Did you mean {meant}\?$"):
+        program.main([typed], standalone_mode=False)
+
+
 def test_every_command_has_examples_and_the_common_options() -> None:
     """Every command has examples and the common options `--socket`, `--output` and `--version`."""
     for name, command in commands():

@@ -15,6 +15,7 @@ from contextlib import contextmanager
 from contextlib import suppress
 from dataclasses import dataclass
 from dataclasses import field
+from difflib import get_close_matches
 from functools import cached_property
 from ipaddress import IPv4Network
 from ipaddress import IPv6Network
@@ -2243,6 +2244,12 @@ def _reads_large_files(words: list[str]) -> bool:
     return words[:1] in (["import"], ["fill"]) or words[:2] == ["backup", "restore"]
 
 
+def _reject_misspelling(word: str) -> None:
+    """Raises PluginError for a mistyped command of the plugin itself, which no pod could suggest."""
+    if matches := get_close_matches(word.lower(), ("preflight", "take-over"), n=1, cutoff=0.75):
+        raise PluginError(f"No such command {word!r}. Did you mean {matches[0]}?", EXIT_USAGE)
+
+
 def main() -> int:
     """Runs `kubectl-weaveipam`, and returns its exit status."""
     signal.signal(signal.SIGTERM, signal.default_int_handler)
@@ -2257,6 +2264,7 @@ def main() -> int:
             return take_over(invocation)
         if invocation.words[:2] == ["import", "whereabouts"] and "--all-nodes" in invocation.arguments:
             return import_whereabouts(invocation)
+        _reject_misspelling(next(iter(invocation.words), ""))
         return run(invocation)
     except PluginError as error:
         note(str(error))

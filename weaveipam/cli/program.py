@@ -105,6 +105,17 @@ class LazyGroup(click.Group):
         commands = (value for value in vars(module).values() if isinstance(value, click.Command))
         return next(command for command in commands if command.name == cmd_name)
 
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Finds a command, and suggests one for a mistyped name. click suggests only imported commands."""
+        name = args[0]
+        if not name.startswith("-") and not ctx.resilient_parsing and self.get_command(ctx, name) is None:
+            from weaveipam.core.protocol.wording import did_you_mean  # noqa: PLC0415 - only an error needs it
+
+            ctx.fail(f"No such command {name!r}.{did_you_mean(name, (*COMMANDS, *ALIASES))}")
+        return super().resolve_command(ctx, args)
+
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002 - overrides click
         """Writes the command sections of the help, without importing the commands."""
         width = max(map(len, COMMANDS))

@@ -6,12 +6,14 @@ import os
 import signal
 import sys
 import time
+from difflib import get_close_matches
 from pathlib import Path
 
 from weaveipam.kubectl.downloads import download, writes_file
 from weaveipam.kubectl.invocation import (
     EXIT_FAILED,
     EXIT_INTERRUPTED,
+    EXIT_USAGE,
     PROGRAM,
     Invocation,
     PluginError,
@@ -109,6 +111,12 @@ def _reads_large_files(words: list[str]) -> bool:
     return words[:1] in (["import"], ["fill"]) or words[:2] == ["backup", "restore"]
 
 
+def _reject_misspelling(word: str) -> None:
+    """Raises PluginError for a mistyped command of the plugin itself, which no pod could suggest."""
+    if matches := get_close_matches(word.lower(), ("preflight", "take-over"), n=1, cutoff=0.75):
+        raise PluginError(f"No such command {word!r}. Did you mean {matches[0]}?", EXIT_USAGE)
+
+
 def main() -> int:
     """Runs `kubectl-weaveipam`, and returns its exit status."""
     signal.signal(signal.SIGTERM, signal.default_int_handler)
@@ -123,6 +131,7 @@ def main() -> int:
             return take_over(invocation)
         if invocation.words[:2] == ["import", "whereabouts"] and "--all-nodes" in invocation.arguments:
             return import_whereabouts(invocation)
+        _reject_misspelling(next(iter(invocation.words), ""))
         return run(invocation)
     except PluginError as error:
         note(str(error))

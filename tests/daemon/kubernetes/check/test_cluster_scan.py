@@ -62,7 +62,15 @@ from weaveipam.kube.keys import SECRET, SECRETS, KeySecret
 from weaveipam.kube.migration import LABEL
 from weaveipam.kube.node import OUT_OF_SERVICE
 from weaveipam.kube.service_classes import CLASSES
-from weaveipam.kube.service_status import DEGRADED, RECORD, SERVICES, SETTINGS, Announced, text_of
+from weaveipam.kube.service_status import (
+    DEGRADED,
+    NO_POOL_SERVES,
+    RECORD,
+    SERVICES,
+    SETTINGS,
+    Announced,
+    text_of,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -719,3 +727,38 @@ async def test_a_migration_counts_the_remaining_nodes_and_pods(site: Site) -> No
         assert [] == await site.scan_cluster(members)
     finally:
         await site.admin.patch(DAEMON_SETS, DAEMON_SET, {"spec": {"template": before}}, NAMESPACE)
+
+
+@pytest.mark.parametrize(
+    ("message", "advice"),
+    [
+        (f'{NO_NAD}network-attachment-definitions.k8s.cni.cncf.io "lna" not found', "Create the Network"),
+        (f"{MULTUS}parsePodNetworkAnnotation: invalid MAC address", "Correct the pod's Multus annotation."),
+        (f"{MULTUS}GetCNIConfig: err in getCNIConfigFromSpec", "Correct spec.config"),
+        ("pod request rejected: annotation weaveipam.io/pools of pod a/b is x", "Correct that annotation."),
+        ("pod request rejected: range 10.22.5.0/30 is full (2 of 2 in use)", "Widen the range"),
+    ],
+)
+def test_a_rejected_pod_gets_the_remedy_for_its_error(message: str, advice: str) -> None:
+    """The advice names the one object to create or correct."""
+    (found,) = sandboxes.findings([sandboxes.StuckPod("n/p", "a", message)], (), NAMESPACE)
+
+    assert str(found.advice).startswith(advice)
+
+
+@pytest.mark.parametrize(
+    ("reason", "message", "advice"),
+    [
+        ("NoPool", f"{NO_POOL_SERVES}, and there is no group default", "Create a WeavePool"),
+        ("NoPool", "the daemons have no pool lna so far", "Create the pool that the Service requests"),
+        ("AddressInUse", "Service a/b has 192.0.2.5", "Request another address."),
+        ("PoolDisabled", "pool lan is disabled", "Enable the pool."),
+    ],
+)
+def test_a_pending_service_gets_the_remedy_for_its_reason(reason: str, message: str, advice: str) -> None:
+    """The advice says what to change, instead of listing the Service, its pool and its group."""
+    pending = [services.Pending("n/web", 1, True, reason, message)]
+
+    (found,) = services.findings(ControllerState(has_leader=True), pending, NAMESPACE)
+
+    assert str(found.advice).startswith(advice)

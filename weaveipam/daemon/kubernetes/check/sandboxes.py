@@ -65,6 +65,18 @@ _BLAMES_MANIFEST = re.compile(
     r"|LoadDelegateNetConf: |GetCNIConfig: )"
 )
 """Matches the errors with which we or Multus reject a pod's annotations or NetworkAttachmentDefinitions."""
+_REJECTION_CURES = (
+    (
+        "cannot find a network-attachment-definition",
+        "Create the NetworkAttachmentDefinition in that namespace, unless its name is misspelled.",
+    ),
+    ("LoadDelegateNetConf: |GetCNIConfig: ", "Correct spec.config of the NetworkAttachmentDefinition."),
+    ("error loading k8s delegates", "Correct the pod's Multus annotation."),
+    (f"{POD_REJECTION}: annotation ", "Correct that annotation."),
+    (rf"{POD_REJECTION}: .*\branges? .* full", "Widen the range in the NetworkAttachmentDefinition."),
+    ("", "Correct the pod's network annotations or its NetworkAttachmentDefinition."),
+)
+"""The remedies for the errors of `_BLAMES_MANIFEST`. The first pattern that matches applies."""
 
 
 class StuckPod(NamedTuple):
@@ -214,7 +226,7 @@ def _quote(message: str) -> str:
 def _advise(message: str, node: str, namespace: str) -> str:
     """Returns the remedy for a kubelet's error."""
     if _BLAMES_MANIFEST.search(message):
-        return "Correct the annotations or the NetworkAttachmentDefinition, or create what they refer to."
+        return next(cure for pattern, cure in _REJECTION_CURES if re.search(pattern, message))
     if plugin := _other_plugin(message):
         return (
             f"Repair or reinstall the CNI plugin {plugin}, which is not part of weaveipam. If it is a "

@@ -25,6 +25,7 @@ from weaveipam.kube.service_status import (
     DEGRADED,
     FOREIGN_STATUS,
     LOAD_BALANCERS,
+    NO_POOL_SERVES,
     SERVICES,
     SETTINGS,
     TWO_CONTROLLERS,
@@ -52,11 +53,22 @@ _CURES = {
     TWO_CONTROLLERS: "The addresses return within 5 minutes after the other controller has stopped",
     FOREIGN_STATUS: "Clear the status that another controller left, or leave the Service to that controller",
     "Exhausted": "Add a range, or delete a Service",
-    "NoPool": "Create a pool for Services, or specify an existing pool",
+    "NoPool": "Create the pool that the Service requests, unless its name is misspelled",
+    "NoGroup": "Create the group that the Service requests, unless its name is misspelled",
+    "PoolDisabled": "Enable the pool",
+    "PoolRestricted": "Request a pool that serves the Service",
+    "NamespaceDenied": "Request a group that serves the Service's namespace",
+    "AmbiguousGroup": "Set namespaceDefault in exactly one of the groups",
+    "WrongFamily": "Make spec.ipFamilies match the requested addresses and the pool's ranges",
+    "InvalidAddress": "Correct the address that the Service requests",
+    "AddressNotInPool": "Request an address of a pool for Services",
+    "AddressInUse": "Request another address",
+    "PortConflict": "Use another port or sharing key",
     "DaemonsNotReady": "Wait until all daemons respond",
     "ManagerFailed": "Repair the address manager of the group",
     "ManagerRefused": "Repair the address manager of the group",
 }
+_CREATE_POOL = "Create a WeavePool with `services: layer2`"
 _OTHER_CURE = "Correct the Service, or its pool or group"
 _DEGRADED_CURE = "The Service keeps its current addresses until you change it."
 _CONTESTED_CURE = "This finding ends 10 minutes after the other controller's last change."
@@ -197,6 +209,8 @@ def _rejection_findings(services: Sequence[Pending]) -> Iterator[ClusterProblem]
     groups = sorted(by_reason.values(), key=len, reverse=True)
     for group in groups[:REASONS_MAX]:
         cure = _CURES.get(group[0].reason, _OTHER_CURE)
+        if group[0].message.startswith(NO_POOL_SERVES):
+            cure = _CREATE_POOL
         message = group[0].message.removesuffix(f". {cure}")[:MESSAGE_CHARACTERS_MAX]
         causes = tuple(Reference(POOL_FULL, pool) for pool in exhausted_pools(group[0].message))
         cause = f"{_describe_pending(group)}: {message}"

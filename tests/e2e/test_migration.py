@@ -147,4 +147,4 @@ def test_addresses_of_a_daemon_that_is_gone_are_told_at_once(
         for row in answer["addresses"]
         if row["outcome"] != "held"
     }
-    assert "weaveipam: 22 of 30 could not be imported\n" == said
+    assert said.endswith("\nweaveipam: 22 of 30 could not be imported\n")

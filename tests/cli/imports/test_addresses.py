@@ -63,8 +63,8 @@ def allocated(socket: Path) -> dict[str, list[str]]:
 @pytest.mark.essential("import")
 def test_an_import_can_be_repeated(place: Path) -> None:
     """A dry run claims nothing, an import claims all, and the next one finds all of them held."""
-    text = "10.32.0.7 vm\nfd00::7 vm\n10.32.0.8\n"
-    keys = {"vm": ["10.32.0.7", "fd00::7"], "imported/10.32.0.8": ["10.32.0.8"]}
+    text = "10.32.0.7 vm\nfd00::7 vm\n10.32.0.8 nas\n"
+    keys = {"vm": ["10.32.0.7", "fd00::7"], "nas": ["10.32.0.8"]}
     dry = imported(place, text, "--dry-run")
     assert (0, "", {}) == (dry[0], dry[2], allocated(place))
     assert (True, 3, 0, 0) == tuple(dry[1][name] for name in ("dry_run", "taken", "held", "failed"))
@@ -76,6 +76,22 @@ def test_an_import_can_be_repeated(place: Path) -> None:
     again = imported(place, text)
     assert (0, "", keys) == (again[0], again[2], allocated(place))
     assert {(Outcome.ALREADY_ALLOCATED, None)} == {item[:2] for item in outcomes(again[1]).values()}
+
+
+def test_the_preview_lists_rows_and_free_rows_stay_free(place: Path) -> None:
+    """A dry run shows every row, doubtful rows get a warning, and the import skips the free rows."""
+    sheet = "IP,Hostname,Status\n10.32.0.2,nas,used\n10.32.0.3,,\n10.32.0.4,,Free\n10.32.0.5,old,free\n"
+
+    preview = forks.run("--socket", str(place), "import", "addresses", "-", "--dry-run", typed=sheet)
+
+    summary, table = preview.stdout.split("\n\n")
+    assert {"would be imported  2", "skipped as free    2"} <= {*summary.splitlines()}
+    outcomes = [(line.split()[0], line.split()[-1]) for line in table.splitlines()[1:]]
+    assert outcomes == [(f"10.32.0.{n}", "imported" if n < 4 else "free") for n in range(2, 6)]
+    unnamed, named = preview.stderr.splitlines()
+    assert (": 10.32.0.3. " in unnamed, ": 10.32.0.5. " in named) == (True, True)
+    assert [row["address"] for row in imported(place, sheet)[1]["free"]] == ["10.32.0.4", "10.32.0.5"]
+    assert allocated(place) == {"nas": ["10.32.0.2"], "imported/10.32.0.3": ["10.32.0.3"]}
 
 
 def test_refused_addresses_are_listed(place: Path) -> None:
@@ -93,7 +109,7 @@ def test_refused_addresses_are_listed(place: Path) -> None:
     for words in (["--dry-run"], []):
         status, answer, said = imported(place, text, *words)
         assert (1, expected) == (status, outcomes(answer))
-        assert "weaveipam: 6 of 7 could not be imported\n" == said
+        assert said.endswith("\nweaveipam: 6 of 7 could not be imported\n")
         wheres = {item["address"]: item["where"] for item in answer["addresses"]}
         assert ("<stdin>:5", "<stdin>:7") == (wheres[None], wheres["10.99.0.2"])
     assert {"vm": ["10.32.0.9"]} == allocated(place)

@@ -292,3 +292,42 @@ def test_a_name_with_a_line_break_stays_one_cell() -> None:
     found = read_list(b'Name,IP\n"File\nserver",10.0.0.1\nweb,10.0.0.2', "list")
 
     assert ((), ["File\nserver", "web"]) == (found.faults, [entry.holder for entry in found.entries])
+
+
+@pytest.mark.parametrize(
+    ("header", "used", "free"),
+    [
+        ("IP Address,Hostname,Status", "10.0.0.2,nas,used", "10.0.0.4,,free"),
+        ("IP;Name;State", "10.0.0.2;nas;Reserved", "10.0.0.4;-;AVAILABLE"),
+        ("IP Status\tManagement IP\tName", "Active\t10.0.0.2\tnas", "Not in use\t10.0.0.4\t"),
+        ("ip,name,status", "10.0.0.2,nas,", "10.0.0.4,old-nas,Unused"),
+        ("ip,name,status", "10.0.0.2,nas", "10.0.0.100-10.0.0.199,,free"),
+        ("ip,name,In use?", "10.0.0.2,nas,Yes", "10.0.0.4,,No"),
+        ("ip,name,free", "10.0.0.2,nas,", "10.0.0.4,,x"),
+        ("ip,name,comment", "10.0.0.2,nas,available", "10.0.0.4,n/a,(free)"),
+        ("ip,name", "10.0.0.2,nas", "10.0.0.4,-- FREE --"),
+        ("ip,assigned", "10.0.0.2,nas", "10.0.0.4,no"),
+        ("", "10.0.0.2 nas", "10.0.0.4 unused"),
+    ],
+)
+def test_a_free_row_is_skipped(header: str, used: str, free: str) -> None:
+    """A row that says that its address is free is reported instead of imported, however it says so."""
+    found = read_list(f"{header}\n{free}\n{used}\n".encode(), "list")
+
+    assert [(entry.where, entry.holder) for entry in found.entries] == [("list:3", "nas")]
+    assert ([row.where for row in found.free], found.faults) == (["list:2"], ())
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "ip,status\n10.0.0.2,used",
+        "ip,used\n10.0.0.2,yes",
+        "ip,name,status\n10.0.0.2,-,-",
+        "ip,name,status\n10.0.0.2,free,in use",
+        "10.0.0.2 -",
+    ],
+)
+def test_a_placeholder_is_no_name(text: str) -> None:
+    """An address that may be in use is imported, but a status or placeholder never becomes its key."""
+    assert [entry.holder for entry in read_list(text.encode(), "list").entries] == ["imported/10.0.0.2"]

@@ -16,7 +16,7 @@ from typing import NotRequired, TypedDict
 from cni.keys import attachment_key
 from ring.address import Family, Range, format_address
 from weaveipam.cli.common import Failure, ask
-from weaveipam.cli.output import Table, emit, with_progress
+from weaveipam.cli.output import Row, Table, emit, with_progress
 from weaveipam.cli.records import results
 from weaveipam.cli.records.claimer import local_claimer
 from weaveipam.cli.records.results import Result
@@ -24,10 +24,10 @@ from weaveipam.client import api
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.integrations.migration.allocation_records import AllocationRecord, RecordedRange, read_records
-from weaveipam.integrations.migration.entries import Attachment, Findings, ImportClaim, claims_of
+from weaveipam.integrations.migration.entries import Attachment, Findings, FreeRow, ImportClaim, claims_of
 from weaveipam.integrations.migration.range_index import Ranges, as_range
 
-COLUMNS = "address key reason detail where"
+COLUMNS = "address key reason detail where outcome"
 POOL_COLUMNS = "name ranges outcome detail? network?"
 
 
@@ -46,6 +46,10 @@ _OUTCOMES: Mapping[results.Outcome, Outcome] = {
     results.Outcome.PRESENT: Outcome.ALREADY_ALLOCATED,
     results.Outcome.FAILED: Outcome.FAILED,
 }
+
+
+_OUTCOME_WORDS: Mapping[str, str] = {Outcome.CLAIMED: "imported"}
+"""The words with which tables show outcomes, where they differ from the JSON output."""
 
 
 class AddressRow(TypedDict):
@@ -148,6 +152,7 @@ def show(
     *,
     dry_run: bool,
     pools: list[PoolRow] | None = None,
+    free: Sequence[FreeRow] = (),
     **more: object,
 ) -> None:
     """
@@ -156,8 +161,9 @@ def show(
     Args:
         facts: Labels and values to print above the tables.
         rows: One row for each address.
-        dry_run: Whether this was a dry run.
+        dry_run: Whether this was a dry run, which lists all rows instead of only the failed ones.
         pools: One row for each pool, if the import creates pools.
+        free: The rows of the input that were skipped, because they are marked as free.
         more: Additional fields for the JSON output.
 
     Raises:
@@ -167,11 +173,23 @@ def show(
     totals = {str(outcome): counts[outcome] for outcome in Outcome}
     document = {"dry_run": dry_run, "addresses": rows, "facts": dict(facts), **totals, **more}
     failed = [row for row in rows if row["outcome"] == Outcome.FAILED]
-    labels = (
-        ("would be taken", "held already", "would fail") if dry_run else ("taken", "held already", "failed")
-    )
+    labels = ("imported", "held already", "failed")
+    if dry_run:
+        labels = ("would be imported", "held already", "would fail")
     summary = dict(zip(labels, totals.values(), strict=True))
-    tables = [Table(COLUMNS, failed)] if failed else []
+    skipped = [
+        {"address": row.addresses, "key": row.name or None, "where": row.where, "outcome": "free"}
+        for row in free
+    ]
+    if skipped:
+        document["free"] = skipped
+        summary["skipped as free"] = len(skipped)
+    shown: list[Row] = [
+        {**row, "outcome": _OUTCOME_WORDS.get(row["outcome"], row["outcome"])}
+        for row in (rows if dry_run else failed)
+    ]
+    shown += skipped if dry_run else ()
+    tables = [Table(COLUMNS, shown)] if shown else []
     if pools is not None:
         document["pools"] = pools
         tables.insert(0, Table(POOL_COLUMNS, pools))

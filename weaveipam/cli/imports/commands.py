@@ -11,7 +11,7 @@ from typing import IO, TYPE_CHECKING, TypedDict, Unpack
 
 import click
 
-from weaveipam.cli.common import Failure, ask, common, failing_on
+from weaveipam.cli.common import Failure, ask, common, failing_on, note
 from weaveipam.cli.flags import combine_options
 from weaveipam.cli.imports.addresses import ImportOptions, claim_all, show
 from weaveipam.cli.imports.cluster_import import finish_import, import_cluster
@@ -19,8 +19,9 @@ from weaveipam.cli.imports.own_allocations import import_allocations, is_json
 from weaveipam.cli.imports.service_pools import create_pools, print_templates
 from weaveipam.cli.output import StepCounter, with_progress
 from weaveipam.client import api
+from weaveipam.core.protocol.wording import listed
 from weaveipam.integrations.migration import calico, hostlocal, metallb, whereabouts
-from weaveipam.integrations.migration.address_list import read_list
+from weaveipam.integrations.migration.address_list import PREFIX, read_list
 from weaveipam.integrations.migration.entries import Findings, FormatError
 from weaveipam.integrations.migration.weave import read_weave
 from weaveipam.system.memory import available_bytes
@@ -156,16 +157,34 @@ def from_addresses(*, file: IO[bytes], max_size: int, **options: Unpack[_Options
 
     Each line contains an address and, optionally, its key. The default key is `imported/` followed by the
     address. A CIDR without host bits, such as 10.32.0.48/28, is imported as one block. In a CSV file, a
-    header such as ip,name,comment identifies the columns, and title rows above the header are skipped. The
-    output of `weaveipam allocations -o json` is imported with its labels and sticky names. Use - as FILE for
-    standard input.
+    header such as ip,name,comment identifies the columns, and title rows above the header are skipped. So
+    are rows whose status or name says free, available or unused. The output of `weaveipam allocations -o
+    json` is imported with its labels and sticky names. Use - as FILE for standard input.
     """
     content = _read_all(file, max_size, "raise the limit with --max-size, or import the file in parts")
     import_options = ImportOptions(cni_network="", ifname="", **options)
     if is_json(content):
         import_allocations(content, file.name, import_options)
     else:
-        _claim(read_list(content, file.name, StepCounter("lines read").step), import_options)
+        findings = read_list(content, file.name, StepCounter("lines read").step)
+        _warn_of_doubtful_rows(findings)
+        _claim(findings, import_options)
+
+
+def _warn_of_doubtful_rows(findings: Findings) -> None:
+    """Warns of the rows that may be free although they are imported, or in use although they are skipped."""
+    keys = (str(entry.holder) for entry in findings.entries)
+    unnamed = [key.removeprefix(PREFIX) for key in keys if key.startswith(PREFIX)]
+    if unnamed:
+        note(
+            f"warning: these addresses have no name, so they get the key {PREFIX}ADDRESS: {listed(unnamed)}. "
+            "If they are unused, delete their rows or mark them as free"
+        )
+    if named := [row.addresses for row in findings.free if row.name]:
+        note(
+            "warning: these addresses have a name, but are skipped because they are marked as free: "
+            f"{listed(named)}. Correct their status if they are in use, or they may get a duplicate IP"
+        )
 
 
 _object_files = click.argument("files", metavar="[FILE]...", type=click.File("rb"), nargs=-1)
@@ -353,7 +372,7 @@ def _with_advice(source: str) -> Iterator[None]:
 
 
 def _claim(findings: Findings, options: ImportOptions) -> None:
-    show(findings.facts, claim_all(findings, options), dry_run=options.dry_run)
+    show(findings.facts, claim_all(findings, options), dry_run=options.dry_run, free=findings.free)
 
 
 def _list_files(directory: Path) -> list[Path]:

@@ -16,8 +16,15 @@ from typing import NamedTuple
 from ring.address import Family, format_address, parse_address
 from weaveipam.core.protocol.text import decode_text
 from weaveipam.core.protocol.values import ADDRESSES_MAX
-from weaveipam.integrations.migration.entries import Address, Fault, Findings, SourceEntry, quote_short
-from weaveipam.integrations.migration.headings import Columns, columns_of
+from weaveipam.integrations.migration.entries import (
+    Address,
+    Fault,
+    Findings,
+    FreeRow,
+    SourceEntry,
+    quote_short,
+)
+from weaveipam.integrations.migration.headings import Columns, columns_of, is_free_word, name_in
 
 PREFIX = "imported/"
 """The prefix of the keys that are generated for addresses without a key."""
@@ -64,7 +71,9 @@ class _Header(NamedTuple):
         """Returns whether a row needs the header, because it is more than one address and key on one line."""
         if self.separator and _OPEN_QUOTE.search(line):
             return True
-        return len(self.columns.addresses) != 1 or bool(self.columns.ignored)
+        return (
+            len(self.columns.addresses) != 1 or bool(self.columns.ignored) or self.columns.state is not None
+        )
 
     @property
     def is_key_first(self) -> bool:
@@ -83,6 +92,7 @@ def read_list(text: bytes, name: str, on_line: Callable[[], None] = lambda: None
 
     Below a header, a line can have several addresses, as well as other columns, which the result lists in
     `facts["ignored_columns"]`. Title lines are skipped, and listed in `facts["skipped_title_lines"]`.
+    Rows that mark their addresses as free are listed in `free`.
 
     Args:
         text: The file's content, in an encoding that `decode_text` supports.
@@ -95,7 +105,7 @@ def read_list(text: bytes, name: str, on_line: Callable[[], None] = lambda: None
         return Findings((), (Fault(name, str(error)),))
     titles = _find_titles([(number, line) for number, line in numbered if _has_content(line)])
     lines = iter(numbered)
-    entries: list[SourceEntry] = []
+    entries: list[SourceEntry | FreeRow] = []
     faults: list[Fault] = []
     header: _Header | None = None
     for number, line in lines:
@@ -125,7 +135,12 @@ def read_list(text: bytes, name: str, on_line: Callable[[], None] = lambda: None
         "ignored_columns": ", ".join(map(quote_short, header.columns.ignored)) if header else "",
         "skipped_title_lines": ", ".join(map(str, sorted(titles))),
     }
-    return Findings(tuple(entries), tuple(faults), {fact: value for fact, value in facts.items() if value})
+    return Findings(
+        tuple(entry for entry in entries if isinstance(entry, SourceEntry)),
+        tuple(faults),
+        {fact: value for fact, value in facts.items() if value},
+        tuple(entry for entry in entries if isinstance(entry, FreeRow)),
+    )
 
 
 def _has_content(line: str) -> bool:
@@ -226,7 +241,9 @@ def _parse_cells(lines: Iterator[str], separator: str) -> list[str]:
         raise ValueError(f"{what} cannot be read: {error}. Check the quotes") from None
 
 
-def _parse_row(where: str, header: _Header, line: str, following: Iterator[str]) -> list[SourceEntry]:
+def _parse_row(
+    where: str, header: _Header, line: str, following: Iterator[str]
+) -> Sequence[SourceEntry | FreeRow]:
     """Returns the entries for one row of a table that has a header."""
     columns = header.columns
     cells = (
@@ -256,7 +273,10 @@ def _parse_row(where: str, header: _Header, line: str, following: Iterator[str])
             f"the line has no address in the column {quote_short(columns.names[columns.addresses[0]])}"
         )
     texts = [text for text in texts if not _PLACEHOLDER.fullmatch(text)] or texts
-    return _entries(where, texts, "" if columns.key is None else values.get(columns.key, ""))
+    key = "" if columns.key is None else values.get(columns.key, "")
+    if columns.says_free(cells, key):
+        return [FreeRow(where, " ".join(texts), columns.name_of(key))]
+    return _entries(where, texts, columns.name_of(key))
 
 
 def _split_fields(line: str, separator: str = "") -> list[str]:
@@ -315,7 +335,9 @@ def _is_address(text: str) -> bool:
     return True
 
 
-def _parse_pair(where: str, fields: list[str], *, is_key_first: bool = False) -> list[SourceEntry]:
+def _parse_pair(
+    where: str, fields: list[str], *, is_key_first: bool = False
+) -> Sequence[SourceEntry | FreeRow]:
     """
     Returns the entries for a line that has an address and an optional key, in either order.
 
@@ -330,7 +352,10 @@ def _parse_pair(where: str, fields: list[str], *, is_key_first: bool = False) ->
         is_key_first = _is_address(fields[1])
     if is_key_first:
         fields.reverse()
-    return _entries(where, fields[:1], fields[1] if fields[1:] else "")
+    key = fields[1] if fields[1:] else ""
+    if is_free_word(key):
+        return [FreeRow(where, fields[0])]
+    return _entries(where, fields[:1], name_in(key))
 
 
 def _entries(where: str, texts: list[str], key: str) -> list[SourceEntry]:

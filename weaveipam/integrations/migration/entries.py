@@ -65,6 +65,16 @@ class Fault:
 
 
 @dataclass(frozen=True, slots=True)
+class FreeRow:
+    """A row of a list that marks its addresses as free, and so is not imported."""
+
+    where: str
+    addresses: str
+    """The address cells as they are written."""
+    name: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class Findings:
     """The addresses in use that one file or directory lists, and the entries that could not be parsed."""
 
@@ -72,6 +82,7 @@ class Findings:
     faults: tuple[Fault, ...] = ()
     facts: Mapping[str, str] = field(default_factory=dict)
     """Additional information that helps to set up the new cluster, as messages keyed by topic."""
+    free: tuple[FreeRow, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
+from weaveipam.config.pool_definition import holds_services
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.address_set import address_set
-from weaveipam.controller.services.ledger import _holds_services
 from weaveipam.controller.services.pledges import Pledger, Pledges
 from weaveipam.core.protocol.values import MANAGED_BY_SERVICES
 from weaveipam.kube.service_ledger import Ledger, withdrawn_data
@@ -88,4 +88,4 @@ def test_the_controller_and_the_daemons_agree_on_the_service_pools(settings: dic
     """Otherwise the controller could rely on a pledge for a pool that the daemons do not guard."""
     pool = parse_pool({"name": "lan", "ranges": [LAN], **settings})
 
-    assert pool.holds_services == _holds_services(pool_table(pool))
+    assert pool.holds_services == holds_services(pool_table(pool))

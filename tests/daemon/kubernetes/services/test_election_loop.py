@@ -230,7 +230,7 @@ async def test_the_event_names_the_node_that_wins_a_contest(any_kubeconfig: Path
             listing = await admin.listing(EVENTS, "default", fields="reason=Announcing")
             return {it["message"] for it in listing.items}
 
-        return await async_wait_until(messages, accept=lambda found: message in found)
+        return set(await async_wait_until(messages, accept=lambda found: message in found))
 
     access = from_kubeconfig([any_kubeconfig])
     async with Client(access) as admin, asyncio.timeout(PATIENCE_S):

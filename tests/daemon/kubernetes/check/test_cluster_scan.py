@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import pytest
 import yaml
@@ -29,13 +29,16 @@ from weaveipam.client.documents import OUTAGE_S
 from weaveipam.config.config import load
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.manager import in_background
+from weaveipam.controller.pools.config_state import ConfigState
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.findings import without_symptoms
 from weaveipam.core.protocol.keyring import UNSEALED, KeyRing
+from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.status import MemberView
 from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.daemon.keyring import COPY_NAME, KeyringFile, new_key
 from weaveipam.daemon.kubernetes.check import controller, enforcement, nodes, sandboxes, scale_down, services
+from weaveipam.daemon.kubernetes.check.checker import Checker
 from weaveipam.daemon.kubernetes.check.cluster_scan import UNCHECKED, Members, scan_cluster
 from weaveipam.daemon.kubernetes.check.controller import NAME, ControllerState
 from weaveipam.daemon.kubernetes.check.nodes import INSPECTED_MAX, NO_POD_S, get_node, read_restarting
@@ -57,7 +60,7 @@ from weaveipam.kube.client import (
     NotFoundError,
     Object,
 )
-from weaveipam.kube.discovery import DAEMON_SET, NODE_BINDINGS, OBJECT, SLICES
+from weaveipam.kube.discovery import APPLIED_POOLS, DAEMON_SET, NODE_BINDINGS, OBJECT, SLICES
 from weaveipam.kube.keys import SECRET, SECRETS, KeySecret
 from weaveipam.kube.migration import LABEL
 from weaveipam.kube.node import OUT_OF_SERVICE
@@ -762,3 +765,17 @@ def test_a_pending_service_gets_the_remedy_for_its_reason(reason: str, message: 
     (found,) = services.findings(ControllerState(has_leader=True), pending, NAMESPACE)
 
     assert str(found.advice).startswith(advice)
+
+
+async def test_a_daemon_reads_the_configured_pools(site: Site) -> None:
+    """A daemon may read the pools that the controller has applied, which are unknown until it has run."""
+    checker = Checker(site.daemon, None, cast("Ask", None), AnnouncementState)
+    assert await checker.read_configured_pools() is None
+
+    state = await ConfigState.read(site.admin, NAMESPACE)
+    state.is_known, state.applied = True, {"lan": {"name": "lan", "ranges": ["192.0.2.0/28"]}}
+    await state.write()
+    try:
+        assert await async_wait_until(checker.read_configured_pools) == ["lan"]
+    finally:
+        await site.admin.delete(CONFIG_MAPS, APPLIED_POOLS, NAMESPACE)

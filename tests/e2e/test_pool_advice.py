@@ -137,9 +137,12 @@ def test_a_full_pool(operator: Operator) -> None:
     for number in range(26):
         operator.daemon.ask("POST", "/v1/allocations", {"key": f"vm-{number}"})
     message = operator.run("check --all", status=4)
+    assert f"Add a range to the pool in {operator.file}, and run `weaveipam reload`." in message
 
     with operator.changing_only(**new_range("10.10.0.0/24", "10.10.0.254")):
-        operator.follow(message, gateway="10.10.0.254", CIDR="10.10.0.0/24")
+        wider = CONFIG.replace('/27", ', '/27", "10.10.0.0/24", ').replace('30", ', '30", "10.10.0.254", ')
+        operator.file.write_text(wider)
+        operator.run("reload")
     assert "10.10.0." in operator.run("allocate --key next")
     operator.run("check --all")
 

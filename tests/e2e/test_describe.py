@@ -262,7 +262,12 @@ async def test_services_pools_and_nodes(world: World) -> None:
     assert f"- {TENANT}/excluded - pending" in await world.describe("pool", "lan")
     assert "It is the address of the node node-1" in await world.describe("172.30.0.1")
 
-    # The labels of a shared address name only its first Service.
+    await check_shared_addresses(world, tcp, udp)
+    await check_outages(world, web)
+
+
+async def check_shared_addresses(world: World, tcp: Client, udp: Client) -> None:
+    """A shared address names its current Services, although its labels keep the first one."""
     await world.rig.admin.delete(SERVICES, "dns-tcp", TENANT)
     await world.describe(udp.address, shows=f"service {udp.name} ")
     assert "not-found" in await world.run("lookup", tcp.name)
@@ -272,6 +277,9 @@ async def test_services_pools_and_nodes(world: World) -> None:
         routed = await world.address_of(name)
     assert "another program" in await world.describe(routed, shows=f"{TENANT}/ntp, {TENANT}/nts")
 
+
+async def check_outages(world: World, web: str) -> None:
+    """Descriptions stay true while a node and then the API server are down, and say what they lack."""
     text = await world.describe("node", "node-3")
     assert "Announces: 1 address, including 1 that no other node can take over now\n" in text
     assert "Quorum: kept without this node (2 of 3 voting members)" in text

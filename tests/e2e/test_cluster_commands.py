@@ -66,8 +66,8 @@ def test_containers_are_known_by_name(trio: Cluster, key: str, label: str) -> No
     [
         ("10.32.0.7/16", 1, "weaveipam lookup 10.32.0.7\n"),
         ("[fd00:0::7]", 1, "weaveipam lookup fd00::7\n"),
-        ("web-0", 1, "weaveipam lookup NAMESPACE/POD\n"),
-        ("db/web-9", 1, "weaveipam allocations --all\n"),
+        ("web-0", 1, "weaveipam describe web-0\n"),
+        ("db/web-9", 1, "weaveipam describe db/web-9\n"),
         ("", 2, "the value is empty\n"),
     ],
 )

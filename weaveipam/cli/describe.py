@@ -89,7 +89,7 @@ def _print_matches(document: responses.Description, name: str) -> None:
     emit(document, Table("kind name", document["matches"]))
 
 
-def _print_description(document: responses.Description, subject: responses.Subject) -> None:
+def _print_description(document: responses.Description, subject: responses.Thing) -> None:
     kind, uses = subject["kind"], document["addresses"]
     lines = [(kind.capitalize(), subject["name"]), *((it["label"], it["text"]) for it in document["facts"])]
     if kind not in ("pool", "node"):
@@ -139,7 +139,7 @@ def _announcement(use: responses.AddressUse, address_count: int) -> tuple[str, s
     return "Announced by", f"{nodes}{interface}{address}, because {use['why']}"
 
 
-def _users(users: Sequence[responses.Subject], *, with_kind: bool = True) -> str:
+def _users(users: Sequence[responses.Thing], *, with_kind: bool = True) -> str:
     names = ", ".join(user["name"] for user in users)
     return f"{users[0]['kind']} {names}" if with_kind else names
 

@@ -7,7 +7,7 @@ from weaveipam.client.responses.cluster import ClusterProblem, SilentMember
 from weaveipam.client.responses.common import OneOf, Time
 
 
-class Subject(TypedDict):
+class Thing(TypedDict):
     """Something that can be described."""
 
     kind: Annotated[str, OneOf(SUBJECT_KINDS)]
@@ -32,7 +32,7 @@ class AddressUse(TypedDict):
     """The address or block. Null for a pending Service."""
     pool: str | None
     """The pool that contains the address, if any."""
-    users: list[Subject]
+    users: list[Thing]
     """What uses the address. Several Services can share one."""
     state: Annotated[str, OneOf(("in-use", "kept", "pending", "announced", "unannounced", "unknown"))]
     """
@@ -62,7 +62,7 @@ class EarlierUse(TypedDict):
 
     address: str
     """The address or block."""
-    users: list[Subject]
+    users: list[Thing]
     """What used the address. Of the Services that shared one, only the first is known."""
     since: Time | None
     """When the address was allocated, if that is known."""
@@ -73,9 +73,9 @@ class EarlierUse(TypedDict):
 class Description(TypedDict):
     """What the cluster knows about one pool, Service, pod, node, address, claim, container or key."""
 
-    subject: Subject | None
+    subject: Thing | None
     """What is described. Null unless exactly one thing has the name, and `matches` then lists the choices."""
-    matches: list[Subject]
+    matches: list[Thing]
     """The things that have the name, or else those whose names contain it. Empty if there is a `subject`."""
     facts: list[Fact]
     """The lines to show first, in order."""

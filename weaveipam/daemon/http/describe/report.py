@@ -289,7 +289,7 @@ def mentions(problem: Problem, names: Collection[str]) -> bool:
     return any(word and word in names for word in words)
 
 
-def _subject(user: User) -> responses.Subject:
+def _subject(user: User) -> responses.Thing:
     return {"kind": user.kind, "name": user.name}
 
 

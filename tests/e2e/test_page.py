@@ -27,6 +27,7 @@ pytestmark = [
 
 HOSTILE = "<img src=x onerror=alert(1)>"
 HTTP_PORT = 18479
+LINE_PX = 20
 
 
 @pytest.fixture
@@ -126,13 +127,18 @@ async def test_the_keyboard_reaches_an_address(trio: Cluster, page: Page) -> Non
 
 
 async def test_a_cut_is_told(trio: Cluster, relay: Relay, page: Page) -> None:
-    """While a member is unreachable, the web UI reports that, with the addresses that are unavailable."""
+    """An unreachable member is a problem that opens to show its advice, and stays open as time passes."""
     with serving_ui(trio.daemons["a"].socket) as url:
         await page.open(url)
         await page.wait_text("healthy", "#verdict")
         relay.cut("c")
         await page.wait_text("c has been unreachable for", "#story")
-        await page.wait_text("weaveipam peer remove c", "#story")
+        await page.wait("story.textContent.includes('weaveipam peer remove c')")
+        assert "peer remove" not in await page.text("#story")
+        await page.click("#story .bad summary")
+        opened = await page.text("#story [open] summary")
+        await page.wait(f"document.querySelector('#story [open] summary').innerText !== {opened!r}")
+        assert "weaveipam peer remove c" in await page.text("#story")
         assert "causes duplicate IPs" in await page.text("#story")
         await page.wait_text("2 of 3 electors", "#totals")
         await page.wait_text("unreachable", "#pools")
@@ -146,7 +152,7 @@ async def test_a_cut_is_told(trio: Cluster, relay: Relay, page: Page) -> None:
 
 @pytest.mark.usefixtures("program")
 async def test_five_problems_are_visible_together(tmp_path: Path, page: Page) -> None:
-    """In an outage, no problem hides behind a scroll bar, and a full pool does not look as if it had room."""
+    """Each problem takes one line, also on a phone, and a full pool does not look as if it had room."""
     full = {"pods": "10.32.0.0/29", "storage": "10.40.0.0/29", "vms": "10.50.0.0/29"}
     pools = (*(f"{name}={cidr}" for name, cidr in full.items()), "lan=10.60.0.0/24")
     await page.look(1400, 900)
@@ -158,10 +164,13 @@ async def test_five_problems_are_visible_together(tmp_path: Path, page: Page) ->
         cluster.daemons["c"].kill()
         await page.open(url)
         for text in ("weaveipam peer remove c", "--clear hold", *(f"Pool {name} has no" for name in full)):
-            await page.wait_text(text, "#story")
+            await page.wait(f"story.textContent.includes({text!r})")
 
-        assert len(await page.in_sight("#story li")) >= 5
-        assert await page.evaluate("story.scrollHeight <= story.clientHeight")
+        for width in (1400, 390):
+            await page.look(width, 900, phone=width < 600)
+            assert len(await page.in_sight("#story li")) >= 5
+            heights = "[...story.querySelectorAll('li:not(.plain)')].map(line => line.offsetHeight)"
+            assert max(await page.evaluate(heights)) < 2 * LINE_PX
         assert (await page.text("#pools")).count("none free") == len(full)
 
 
@@ -174,7 +183,7 @@ async def test_the_map_and_the_members_fit_the_window(tmp_path: Path, page: Page
     with running(names, pools, tmp_path) as cluster, serving_ui(cluster.daemons["worker-0"].socket) as url:
         cluster.daemons["worker-7"].kill()
         await page.open(url)
-        await page.wait_text("weaveipam peer remove worker-7", "#story")
+        await page.wait_text("worker-7 has been unreachable", "#story .bad")
         for pool, shown in (("pods", "10.32.0.0/16"), ("storage", "10.40.0.0/24"), ("vms", "10.50.0.0/20")):
             await page.evaluate(f"location.hash = 'pool={pool}'")
             await page.wait(f"document.querySelector('#map').ariaLabel?.startsWith('{shown}')")
@@ -226,9 +235,8 @@ async def test_a_drain_is_told(trio: Cluster, relay: Relay, page: Page) -> None:
         relay.cut("b")
         relay.cut("c")
         trio.daemons["a"].ask("POST", "/v1/leave")
-        await page.wait_text(
-            "a is leaving, and transferring its addresses to other nodes. No member", "#story"
-        )
+        await page.wait_text("a is leaving, and transferring its addresses to other nodes.", "#story")
+        await page.wait("story.textContent.includes('to other nodes.No member')")
         await page.wait_text("leaving", "#members")
         await page.wait_text("No quorum", "#story")
 

@@ -84,6 +84,11 @@ export function copyButton(text) {
   );
 }
 
+// Returns the parts of a text, with an element for each command in backticks.
+export function withCode(text) {
+  return text.split(/`([^`]+)`/).map((part, place) => (place % 2 ? el("code", {}, part) : part));
+}
+
 export function command(text) {
   return el("div", {class: "command"}, el("code", {}, text), copyButton(text));
 }

@@ -47,7 +47,7 @@ function lostQuorum(quorum) {
   if (!quorum?.isLost) return [];
   const text = `No quorum: ${quorum.reachable} of ${noun(quorum.electors, "elector")} reachable.`;
   const more = "Pools cannot be changed, and new nodes cannot join. Nodes still allocate their addresses.";
-  return [{level: "bad", text, more}];
+  return [{key: "quorum", level: "bad", text, more}];
 }
 
 // A command that removes a node is never shown without its risk.
@@ -60,7 +60,7 @@ function withRemovalWarning(sentence) {
 // One command removes all silent members, so only the first sentence shows it.
 function withoutRepeatedAdvice(sentence, place, all) {
   const isRepeated = sentence.command && all.findIndex(other => other.command === sentence.command) < place;
-  return isRepeated ? {level: sentence.level, text: sentence.text} : sentence;
+  return isRepeated ? {key: sentence.key, level: sentence.level, text: sentence.text} : sentence;
 }
 
 const LEVELS = ["bad", "warn", "news"];
@@ -77,7 +77,7 @@ function removals(decisions, members) {
     return decisions?.busy && !told.length ? [{level: "news", text: pending(decisions)}] : told;
   const waits = decisions.awaited.length ? ` Waiting for ${names(decisions.awaited)}.` : "";
   const text = `${names(leaving)} ${are(leaving)} being removed.${waits}`;
-  return [{level: "warn", text, more: decisions.detail}, ...told];
+  return [{key: "removal", level: "warn", text, more: decisions.detail}, ...told];
 }
 
 function freeing(closed, {awaited}) {
@@ -131,9 +131,11 @@ export function together(members) {
 
 function silence(group, unanswered) {
   const which = group.map(member => member.name),
+    key = `silent ${group.map(member => member.incarnation).sort()[0]}`,
     ago = duration(group[0].seconds_in_state);
   if (group.length > 1) {
     return {
+      key,
       level: "bad",
       text: `${names(which)} became unreachable at the same time, ${ago} ago.`,
       more: "This suggests a network partition, during which each side allocates from its own addresses.",
@@ -141,9 +143,9 @@ function silence(group, unanswered) {
   }
   const [member] = group,
     text = `${member.name} has been unreachable for ${ago}.`;
-  if (member.state === "suspect") return {level: "warn", text};
+  if (member.state === "suspect") return {key, level: "warn", text};
   const advice = unanswered.find(other => other.incarnation === member.incarnation)?.advice;
-  return {level: "bad", text, ...advised("Other nodes cannot allocate its addresses.", advice)};
+  return {key, level: "bad", text, ...advised("Other nodes cannot allocate its addresses.", advice)};
 }
 
 // Their daemons may run, so the table of members does not have them.
@@ -239,7 +241,8 @@ const OF_A_KIND = 3; // each node of a large cluster can have its own sentence
 // Only the steps have commands, because the summary can quote users.
 function reported(problems) {
   return [...grouped(problems, ({kind}) => kind).values()].flatMap(alike => {
-    const told = alike.slice(0, OF_A_KIND).map(({severity, summary, steps, nodes}) => ({
+    const told = alike.slice(0, OF_A_KIND).map(({kind, subject, severity, summary, steps, nodes}, place) => ({
+      key: `${kind} ${subject} ${alike.slice(0, place).filter(other => other.subject === subject).length}`,
       level: LEVEL_OF[severity] ?? "bad",
       text: ended(summary),
       more: nodes.length ? `${nodes.length === 1 ? "Node" : "Nodes"}: ${names(nodes)}.` : "",

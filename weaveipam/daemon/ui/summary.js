@@ -1,30 +1,9 @@
 // The top of the page: the verdict, current problems and activity, and the totals.
 
-import {Rows, command, el, get} from "./dom.js";
+import {Rows, el, get} from "./dom.js";
+import {Problems} from "./problems.js";
 import {isMember, quorumOf, sentences} from "./story.js";
 import {clock, count, noun, percent} from "./words.js";
-
-const words = ({text, more, cure}) => [el("b", {}, text), " ", more ?? "", ...(cure ? [helping(cure)] : [])];
-
-// Every second part is between backticks, and so a command.
-function helping(cure) {
-  const parts = cure.split("`").map((part, place) => (place % 2 ? el("code", {}, part) : part));
-  return el("span", {class: "cure"}, "What to do: ", parts);
-}
-
-function item(sentence) {
-  const help = sentence.command && command(sentence.command);
-  const risk = el("strong", {class: "risk"}, sentence.warning);
-  return el("li", {class: sentence.level}, el("p", {}, words(sentence)), help, risk);
-}
-
-// In place, so that the focus stays on the button of the command.
-function changed(element, sentence) {
-  element.className = sentence.level;
-  element.firstChild.replaceChildren(...words(sentence));
-  element.lastChild.textContent = sentence.warning ?? "";
-  return element;
-}
 
 function total([name, value, remark]) {
   return el("div", {}, el("dt", {}, name), el("dd", {}, value), el("dd", {class: "remark"}, remark));
@@ -32,7 +11,7 @@ function total([name, value, remark]) {
 
 export class Summary {
   constructor() {
-    this.story = new Rows(get("story"), item, changed);
+    this.story = new Problems(get("story"));
     this.totals = new Rows(get("totals"), total);
   }
 
@@ -40,11 +19,7 @@ export class Summary {
   show(model, trouble, answered) {
     const there = model.members.filter(isMember);
     const story = [...(trouble ? [trouble] : []), ...sentences(model)];
-    this.story.show(
-      story,
-      sentence => sentence.command ?? sentence.text,
-      sentence => [sentence.level, sentence.text, sentence.more, sentence.cure].join(),
-    );
+    this.story.show(story);
     get("title").textContent = there.length ? noun(there.length, "member") : "Waiting for the daemon";
     const verdict = get("verdict"),
       [level, text] = judged(story);

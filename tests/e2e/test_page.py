@@ -152,9 +152,10 @@ async def test_a_cut_is_told(trio: Cluster, relay: Relay, page: Page) -> None:
 
 @pytest.mark.usefixtures("program")
 async def test_five_problems_are_visible_together(tmp_path: Path, page: Page) -> None:
-    """Each problem takes one line, also on a phone, and a full pool does not look as if it had room."""
+    """Each problem takes one line, all pools are listed, and a full pool does not look as if it had room."""
     full = {"pods": "10.32.0.0/29", "storage": "10.40.0.0/29", "vms": "10.50.0.0/29"}
     pools = (*(f"{name}={cidr}" for name, cidr in full.items()), "lan=10.60.0.0/24")
+    pools += tuple(f"team-{number}=10.70.{number}.0/24" for number in range(4))
     await page.look(1400, 900)
     with running("abc", pools, tmp_path) as cluster, serving_ui(cluster.daemons["a"].socket) as url:
         first = cluster.daemons["a"]
@@ -172,6 +173,7 @@ async def test_five_problems_are_visible_together(tmp_path: Path, page: Page) ->
             heights = "[...story.querySelectorAll('li:not(.plain)')].map(line => line.offsetHeight)"
             assert max(await page.evaluate(heights)) < 2 * LINE_PX
         assert (await page.text("#pools")).count("none free") == len(full)
+        assert await page.evaluate("pools.children.length") == len(pools)
 
 
 @pytest.mark.usefixtures("program")

@@ -12,7 +12,8 @@ const WORDS = {
   set_apart: "reserved",
   unreachable: "unreachable",
 };
-const SHOWN = 4;
+const ALL_MAX = 24, // with more pools, the list begins with only the fullest
+  FULLEST = 6;
 
 // Reserved, cooling and unreachable addresses keep a pool below 100% although it has none to allocate.
 const fill = pool => (pool.used && !pool.free ? "none free" : `${percent(pool.used, pool.size)} used`);
@@ -31,14 +32,15 @@ export class Pools {
   show(counts, chosen) {
     this.last = [counts, chosen];
     const sorted = [...counts].sort((a, b) => share(b) - share(a) || (a.name < b.name ? -1 : 1));
-    const shown = this.all ? sorted : sorted.filter((pool, place) => place < SHOWN || pool === chosen);
+    const isShort = counts.length <= ALL_MAX;
+    const shown = sorted.filter((pool, place) => isShort || this.all || place < FULLEST || pool === chosen);
     const items = shown.map(pool => ({...pool, chosen: pool === chosen, several: several(counts, pool)}));
     this.rows.show(
       items,
       pool => `${pool.name} ${pool.family}`,
       pool => JSON.stringify([...PARTS.map(part => pool[part]), pool.size, pool.chosen, pool.several]),
     );
-    get("more-pools").hidden = counts.length <= SHOWN;
+    get("more-pools").hidden = isShort;
     get("more-pools").textContent = this.all ? "Show fewer" : `Show all ${noun(counts.length, "pool")}`;
   }
 

@@ -53,6 +53,8 @@ async def test_an_operator_sees_the_cluster(trio: Cluster, page: Page) -> None:
         names = "[...document.querySelectorAll('td.name')].map(cell => cell.innerText.trim())"
         assert ["a (this node)", "b", "c"] == await page.evaluate(names)
         await page.wait_text("yes", "td.elector")
+        await page.wait_text("b", "#owners")
+        assert "%" not in await page.text("#owners")  # a member's share is only in its row
         assert "token" not in await page.evaluate("location.href")
 
         await page.click("#find")

@@ -4,7 +4,7 @@ import {blockAround, formatRange, isInside, meeting} from "./addresses.js";
 import {Rows, el, get, tip} from "./dom.js";
 import {Grid} from "./grid.js";
 import {paint} from "./paint.js";
-import {count, duration, noun, percent} from "./words.js";
+import {count, duration, noun} from "./words.js";
 
 const OWNERS_MAX = 16;
 
@@ -47,9 +47,7 @@ export class AddressMap {
     paint(this.canvas, this.grid, this.data);
     const words = `${formatRange(this.data.view)}. Arrow keys move, Enter zooms in, Escape zooms out.`;
     this.canvas.setAttribute("aria-label", words);
-    get("map-used").textContent = this.grid.single
-      ? "in use"
-      : "share of the owner's addresses in use";
+    get("map-used").textContent = this.grid.single ? "in use" : "how full the owner's addresses are";
     const wanted = this.wanted !== null && this.grid.of(this.wanted);
     if (wanted) this.wanted = null;
     this.mark(wanted || this.cursor, false);
@@ -96,12 +94,11 @@ export class AddressMap {
       const stop = part.stop < data.view.stop ? part.stop : data.view.stop;
       sizes.set(part.owner, (sizes.get(part.owner) ?? 0) + Number(stop - start));
     }
-    const whole = [...sizes.values()].reduce((sum, size) => sum + size, 0);
     const sorted = [...sizes].sort((a, b) => b[1] - a[1]),
-      shown = sorted.slice(0, OWNERS_MAX).map(([owner, size]) => {
+      shown = sorted.slice(0, OWNERS_MAX).map(([owner]) => {
         const swatch = el("i", {class: "swatch"});
         swatch.style.background = owner ? data.colourOf(owner) : "var(--nobody)";
-        return el("span", {}, swatch, `${owner ?? "no owner"} ${percent(size, whole)}`);
+        return el("span", {}, swatch, owner ?? "no owner");
       });
     const rest = sorted.length - shown.length;
     return rest > 0 ? [...shown, el("span", {}, `and ${noun(rest, "other")}`)] : shown;

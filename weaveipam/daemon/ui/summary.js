@@ -3,7 +3,7 @@
 import {Rows, el, get} from "./dom.js";
 import {Problems} from "./problems.js";
 import {isMember, quorumOf, sentences} from "./story.js";
-import {clock, count, noun, percent} from "./words.js";
+import {clock, count, noun} from "./words.js";
 
 function total([name, value, remark]) {
   return el("div", {}, el("dt", {}, name), el("dd", {}, value), el("dd", {class: "remark"}, remark));
@@ -58,7 +58,7 @@ function totals(members, quorum, counts) {
       pools.reduce((sum, pool) => sum + pool[part], 0),
     );
     if (!size) continue;
-    tiles.push([`IPv${family} addresses used`, count(used), `${percent(used, size)}; ${count(free)} free`]);
+    tiles.push([`IPv${family} in all pools`, `${count(used)} used`, `${count(free)} free`]);
   }
   return tiles;
 }

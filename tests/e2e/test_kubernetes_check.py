@@ -190,8 +190,8 @@ def web_ui(stage: Stage) -> Iterator[ExpectPage]:
     async def visit(texts: Sequence[str]) -> None:
         with serving_ui(stage.daemons["node-1"].socket) as address:
             await page.open(address)
-            for text in texts:  # textContent includes the advice of problems that are not open
-                await page.wait(f"document.body?.textContent.includes({json.dumps(text)})")
+            for text in texts:
+                await page.wait_content(text)
             await page.open("about:blank")
 
     with asyncio.Runner() as runner:

@@ -35,8 +35,9 @@ async def page(tmp_path: Path) -> AsyncIterator[Page]:
     """A page in a browser. At the end, its console must have no errors."""
     async with browsing(tmp_path / "browser") as opened:
         yield opened
-        # The browser logs status 401 of the sign-in form, and 502 while a daemon is down.
-        assert [problem for problem in opened.problems if not re.search(" (401|502) ", problem)] == []
+        # The browser logs status 401 of the sign-in form, 502 while a daemon is down, and 404 of a search.
+        expected = " (401|502) | 404 .*/describe/"
+        assert [problem for problem in opened.problems if not re.search(expected, problem)] == []
 
 
 @pytest.mark.essential("page")
@@ -61,23 +62,28 @@ async def test_an_operator_sees_the_cluster(trio: Cluster, page: Page) -> None:
         await page.type("shop/web-0")
         await page.press("Enter")
         await page.wait_text(address, "#found")
-        await page.click("#found .link")
-        await page.wait("location.hash.includes('range=') && location.hash.includes('find=shop')")
+        await page.click("#found [data-kind=address]")
+        await page.click("#on-map")
+        await page.wait(f"location.hash.includes('range=') && location.hash.includes('find={address}')")
+        await page.click("#members [data-name=b]")
+        await page.wait_text("Node b", "#found h2")
+        await page.wait_text(HOSTILE, "#found table")
 
         await page.click("#find")
         await page.evaluate("document.querySelector('#find').value = ''")
         await page.type(HOSTILE)
         await page.press("Enter")
-        await page.wait_text(HOSTILE, "#found table")
+        await page.wait_text(HOSTILE, "#found h2")
         link = await page.evaluate("location.href")
         await page.open("about:blank")
         await page.open(link)
-        await page.wait_text(HOSTILE, "#found table")
-        assert all(request.startswith((url.split("#")[0], "about:")) for request in page.requested)
+        await page.wait_text(HOSTILE, "#found h2")
+        local = (url.split("#")[0], "about:", "data:")  # the browser's icon in the time field is a data URL
+        assert [request for request in page.requested if not request.startswith(local)] == []
 
 
 async def test_an_operator_sees_who_had_an_address(trio: Cluster, page: Page) -> None:
-    """The history is below the result of a search, and a time narrows it."""
+    """The description of an address has its earlier users, which the history of a chosen time replaces."""
     ask = trio.daemons["b"].ask
     pod = ask("POST", "/v1/allocations", {"key": "k", "labels": {"namespace": "shop", "pod": HOSTILE}})
     ask("DELETE", "/v1/allocations/k")
@@ -85,13 +91,15 @@ async def test_an_operator_sees_who_had_an_address(trio: Cluster, page: Page) ->
         await page.open(url)
         await page.wait_text("healthy", "#verdict")
         await page.evaluate(f"location.hash = 'find={pod['addresses'][0]['address']}'")
-        await page.click("#past summary")
         await page.wait_text(HOSTILE, "#past table")
-        assert "released" in await page.text("#past table")
 
         field = "document.querySelector('#past input')"
         await page.evaluate(f"{field}.value = '2020-01-01T12:00'; {field}.dispatchEvent(new Event('change'))")
         await page.wait_text("Nothing was found", "#past")
+        assert HOSTILE not in await page.text("#past")
+        began = f"new Date({pod['since']!r}).toLocaleString('sv').slice(0, 16).replace(' ', 'T')"
+        await page.evaluate(f"{field}.value = {began}; {field}.dispatchEvent(new Event('change'))")
+        await page.wait_text("released", "#past table")
 
 
 async def test_the_search_needs_no_exact_key(trio: Cluster, page: Page) -> None:
@@ -101,12 +109,12 @@ async def test_the_search_needs_no_exact_key(trio: Cluster, page: Page) -> None:
     with serving_ui(trio.daemons["a"].socket) as url:
         await page.open(url)
         await page.wait_text("healthy", "#verdict")
-        for text in ("Front", "4f2a", "::ffff:10.32.0.18", "10.32.0.18:443"):
+        for text in ("Front", "4f2a", body["key"], "::ffff:10.32.0.18", "10.32.0.18:443"):
             await page.evaluate("location.hash = 'find=nothing'")
-            await page.wait_text("No current allocation matches nothing", "#found")
+            await page.wait_text("nothing is named nothing", "#found")
             await page.evaluate(f"location.hash = 'find={text}'")
-            await page.wait_text("frontend", "#found table")
-            assert "undefined" not in await page.text("#found table")
+            await page.wait_text("frontend", "#found")
+            assert not re.search("undefined|null|false", await page.text("#found"))
 
 
 async def test_the_keyboard_reaches_an_address(trio: Cluster, page: Page) -> None:
@@ -135,7 +143,7 @@ async def test_a_cut_is_told(trio: Cluster, relay: Relay, page: Page) -> None:
         await page.wait_text("healthy", "#verdict")
         relay.cut("c")
         await page.wait_text("c has been unreachable for", "#story")
-        await page.wait("story.textContent.includes('weaveipam peer remove c')")
+        await page.wait_content("weaveipam peer remove c", "#story")
         assert "peer remove" not in await page.text("#story")
         await page.click("#story .bad summary")
         opened = await page.text("#story [open] summary")
@@ -144,6 +152,7 @@ async def test_a_cut_is_told(trio: Cluster, relay: Relay, page: Page) -> None:
         assert "causes duplicate IPs" in await page.text("#story")
         await page.wait_text("2 of 3 electors", "#totals")
         await page.wait_text("unreachable", "#pools")
+        await page.wait_text("cannot allocate its addresses in the pool pods.", "#story")
         await page.wait_text("c is unreachable", "#events")
         relay.heal("c")
         # The cut-off member may bring back a suspicion of b. Then both answer again, in one line.
@@ -167,7 +176,7 @@ async def test_five_problems_are_visible_together(tmp_path: Path, page: Page) ->
         cluster.daemons["c"].kill()
         await page.open(url)
         for text in ("weaveipam peer remove c", "--clear hold", *(f"Pool {name} has no" for name in full)):
-            await page.wait(f"story.textContent.includes({text!r})")
+            await page.wait_content(text, "#story")
 
         for width in (1400, 390):
             await page.look(width, 900, phone=width < 600)
@@ -240,7 +249,7 @@ async def test_a_drain_is_told(trio: Cluster, relay: Relay, page: Page) -> None:
         relay.cut("c")
         trio.daemons["a"].ask("POST", "/v1/leave")
         await page.wait_text("a is leaving, and transferring its addresses to other nodes.", "#story")
-        await page.wait("story.textContent.includes('to other nodes.No member')")
+        await page.wait_content("No member", "#story")
         await page.wait_text("leaving", "#members")
         await page.wait_text("No quorum", "#story")
 

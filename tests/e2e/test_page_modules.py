@@ -125,6 +125,39 @@ async def test_the_ownership_chart_is_drawn_if_it_changes(tmp_path: Path) -> Non
         assert await call(page, "history", drawing, [[0, "a"], [100_000, "a"], [101_000, "b"]]) == 3
 
 
+async def test_thousands_of_services_begin_with_their_problems(tmp_path: Path) -> None:
+    """A long table shows only its first rows, problems first. The filter and a button reach the others."""
+
+    def use(name: str, address: str | None, state: str) -> dict[str, Any]:
+        users = [{"kind": "service", "name": name}]
+        return {
+            "address": address,
+            "users": users,
+            "state": state,
+            "why": "<i>",
+            "nodes": [],
+            "node_count": 0,
+        }
+
+    uses = [use("late", None, "pending"), use("six", "fd00::1", "announced")]
+    uses += [use(f"s{n}", f"10.0.{n >> 8}.{n & 255}", "announced") for n in range(1999)]
+    uses += [use("idle", "10.0.9.0", "unannounced")]
+    reading = """(() => {
+      const button = document.querySelector("#more-services");
+      button.replaceWith(button.cloneNode()); // without the listener of the page's own table
+      const table = new m.Services(() => {});
+      const cells = column => [...services.rows].map(row => row.cells[column]);
+      const names = () => cells(1).map(cell => cell.textContent);
+      const show = text => (table.show({name: "p", family: 4}, {addresses: x, missing: []}, text), names());
+      const [filtered, first] = [show("S1998"), show("")];
+      document.querySelector("#more-services").click();
+      return [filtered, first.slice(0, 3), first.length, names().length, cells(3)[0].textContent];
+    })()"""
+    async with showing(MadeCluster(3), tmp_path) as page:
+        shown = await call(page, "services", reading, uses)
+    assert shown == [["s1998"], ["late", "idle", "s0"], 100, 2001, "pending <i>"]
+
+
 def member(name: str, state: str = "alive", seconds: float = 1000.0) -> dict[str, Any]:
     """A member in `/v1/members`, with the fields that sentences need."""
     return {"name": name, "incarnation": name, "state": state, "seconds_in_state": seconds, "removed": False}

@@ -59,13 +59,13 @@ async def test_the_map_zooms_to_an_address(tmp_path: Path) -> None:
 
 
 async def test_a_found_address_is_marked_again(tmp_path: Path) -> None:
-    """A click on a found address marks it on the map, also if the map shows its range already."""
+    """A button marks a found address on the map, also if the map shows its range already."""
     async with showing(MadeCluster(3), tmp_path) as page:
         await page.evaluate("location.hash = 'find=10.32.0.5'")
         for _ in range(2):
             await page.evaluate("document.querySelector('#map').dispatchEvent(new Event('blur'))")
             assert await page.evaluate("document.querySelector('#cursor').hidden")
-            await page.click("#found .link")
+            await page.click("#on-map")
             await page.wait("!document.querySelector('#cursor').hidden")
             await page.wait_text("10.32.0.0/24", "#path [aria-current]")
 

@@ -111,6 +111,11 @@ class Page:
         shown = f"(document.querySelector({json.dumps(selector)})?.innerText ?? '')"
         await self.wait(f"{shown}.includes({json.dumps(wanted)})")
 
+    async def wait_content(self, wanted: str, selector: str = "body") -> None:
+        """Waits until an element contains this text, which may be hidden, as in a closed problem."""
+        content = f"document.querySelector({json.dumps(selector)})?.textContent"
+        await self.wait(f"{content}?.includes({json.dumps(wanted)})")
+
     async def in_sight(self, selector: str) -> list[str]:
         """Returns the texts of the elements that are fully in the window, and not scrolled out of a box."""
         texts: list[str] = await self.evaluate(

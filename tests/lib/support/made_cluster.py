@@ -115,7 +115,7 @@ class MadeCluster:
         """Serves `/v1/pools` with the fields that the web UI reads."""
         shown = {"network": "default", "excluded": [], "reserved": [], "gateways": [], "disabled": False}
         ranges = {"pods": "10.32.0.0/12"}
-        return [{"name": "pods", "ranges": [ranges["pods"]], **shown}]
+        return [{"name": "pods", "ranges": [ranges["pods"]], "definition": {}, **shown}]
 
     def ring(self) -> list[dict[str, Any]]:
         """Serves `/v1/ring`."""
@@ -150,10 +150,24 @@ class MadeCluster:
             "since": "2026-01-01T12:00:00Z",
         }
 
-    def lookup(self, text: str) -> dict[str, Any]:
-        """Serves `/v1/cluster/lookup/` for an address."""
-        found = self.allocations(text)["allocations"]
-        return {"found": found, "owner": self.names[0], "pool": "pods", "unanswered": self.unanswered()[:4]}
+    def describe(self, address: str) -> dict[str, Any]:
+        """Serves `/v1/cluster/describe/` for an address."""
+        blank = {"why": "", "standby": [], "standby_count": 0, "interface": "", "assignment": ""}
+        uses = [
+            {
+                **blank,
+                "address": address,
+                "pool": "pods",
+                "users": [{"kind": "pod", "name": "{namespace}/{pod}".format(**allocation["labels"])}],
+                "state": "in-use",
+                "nodes": [allocation["node"]],
+                "node_count": 1,
+                "since": allocation["since"],
+            }
+            for allocation in self.allocations(address)["allocations"]
+        ]
+        empty = dict.fromkeys(("matches", "facts", "earlier", "findings", "missing", "unanswered"), ())
+        return {**empty, "subject": {"kind": "address", "name": address}, "addresses": uses, "more": False}
 
     def check(self) -> dict[str, Any]:
         """Serves `/v1/cluster/check`."""
@@ -182,7 +196,7 @@ def application(made: MadeCluster) -> web.Application:
         "cluster/pools": lambda _: counts,
         "cluster/check": lambda _: made.check(),
         "cluster/allocations": lambda request: made.allocations(request.query["range"]),
-        "cluster/lookup/{subject:.+}": lambda request: made.lookup(request.match_info["subject"]),
+        "cluster/describe/{name:.+}": lambda request: made.describe(request.match_info["name"]),
     }
 
     def route(path: str, answer: Any) -> web.RouteDef:

@@ -9,7 +9,7 @@ import {count, duration, noun} from "./words.js";
 const OWNERS_MAX = 16;
 
 export class AddressMap {
-  // `go` is called with a range to show, and `find` with an address to look up.
+  // `go` is called with a range to show, and `find` with an address to describe.
   // `wanted` is an address to mark.
   constructor(go, find) {
     Object.assign(this, {go, find, cursor: null, wanted: null, data: null, grid: null});

@@ -16,6 +16,12 @@ export async function ask(path, signal) {
   return content;
 }
 
+// The route that describes a name. Without `kind` it searches, and with `all` it shortens no list.
+export function describePath(name, kind, all) {
+  const query = new URLSearchParams({wait: 1, cached: true, ...(kind && {kind}), ...(all && {all})});
+  return `cluster/describe/${encodeURIComponent(name)}?${query}`;
+}
+
 // Of the time between two requests, the daemon works at most this part.
 const SHARE = 0.1;
 const RETRY_S = 5;
@@ -40,6 +46,7 @@ export class Feed {
       began = performance.now();
     let wait_s = this.every_s;
     const path = typeof this.path === "function" ? this.path() : this.path;
+    if (path === null) this.failure = null;
     try {
       if (path !== null && !document.hidden) {
         this.began = began;

@@ -1,15 +1,16 @@
 // Connects the views with what the daemon answers. The address of the page has the view, behind the sign #.
 
-import {blockAt, familyOf, formatRange, parseAddress} from "./addresses.js";
+import {blockAt, formatRange, parseRange} from "./addresses.js";
 import {AddressMap} from "./addressmap.js";
-import {get} from "./dom.js";
+import {el, get} from "./dom.js";
 import {Events} from "./events.js";
-import {Feed, trouble} from "./feed.js";
+import {Feed, describePath, trouble} from "./feed.js";
 import {History} from "./history.js";
 import {Members, tick} from "./members.js";
 import {Model, isSingle} from "./model.js";
 import {Pools} from "./pools.js";
 import {Search} from "./search.js";
+import {Services} from "./services.js";
 import {Summary} from "./summary.js";
 
 const model = new Model();
@@ -25,6 +26,8 @@ const read = () => {
     family: Number(asked.get("family")) || 0,
     range: asked.get("range") ?? "",
     find: asked.get("find") ?? "",
+    kind: asked.get("kind") ?? "",
+    services: asked.get("services") ?? "",
     members: asked.get("members") ?? "",
     sort: asked.get("sort") ?? "",
   };
@@ -42,7 +45,7 @@ function go(change, step = true) {
 function turned(change) {
   if ("pool" in change || "family" in change) feeds.ring.now();
   if ("pool" in change || "range" in change) feeds.used.now();
-  search.find(view.find);
+  search.find(view.find, view.kind);
   draw();
 }
 
@@ -55,23 +58,29 @@ addEventListener("popstate", () => {
 
 const map = new AddressMap(
   range => go({range: formatRange(range)}),
-  text => go({find: text}),
+  address => search.open(address, "address"),
 );
 const past = new History();
-const pools = new Pools((pool, family) => go({pool, family, range: ""}));
+const pools = new Pools((pool, family) => go({pool, family, range: "", services: ""}));
 const members = new Members(
   text => go({members: text}, false),
   sort => go({sort}, false),
 );
-const search = new Search(
-  text => go({find: text}),
-  (pool, address) => {
-    const family = familyOf(address);
-    map.wanted = parseAddress(address);
-    go({pool, family, range: formatRange(blockAt(family, map.wanted, 8n))});
+const services = new Services(text => go({services: text}, false));
+const search = new Search((find, kind) => go({find, kind}), mapButton);
+
+// Returns a button that marks an address on the map of its pool, or null if the pool has no map.
+function mapButton({pool, address}) {
+  if (!address || !model.counts.some(count => count.name === pool && !count.forServices)) return null;
+  const onclick = () => {
+    const {family, start} = parseRange(address);
+    map.wanted = start;
+    go({pool, family, range: formatRange(blockAt(family, start, 8n))});
     get("map").scrollIntoView({block: "center"});
-  },
-);
+  };
+  return el("button", {type: "button", class: "copy", id: "on-map", onclick}, "Show on the map");
+}
+
 const summary = new Summary();
 const events = new Events();
 
@@ -94,7 +103,10 @@ const feeds = {
     if (owned(before) !== owned(answer)) {
       feeds.ring.now();
       feeds.counts.now();
-    } else if (before.some((member, place) => member.state !== answer[place]?.state)) feeds.counts.now();
+    } else if (before.some((member, place) => member.state !== answer[place]?.state)) {
+      feeds.counts.now();
+      feeds.services.now();
+    }
   }),
   decisions: feed("decisions", 3, answer => {
     if (model.decisions?.decisions !== answer.decisions) feeds.pools.now();
@@ -110,15 +122,15 @@ const feeds = {
   ),
   counts: feed("cluster/pools?wait=1", 5, answer => {
     const counts = answer.pools.filter(counted => !model.isForNames(counted));
-    events.count(counts, answer.unanswered);
     const first = !model.counts.length;
-    model.setCounts(counts);
     model.unanswered = answer.unanswered;
+    model.setCounts(counts);
+    events.count(model.counts, answer.unanswered);
     if (first) feeds.ring.now(); // it needs the family, and the network from `pools`
   }),
   pools: feed("pools", 30, answer => {
     const first = !model.pools.length;
-    model.pools = answer;
+    model.setPools(answer);
     if (first) {
       feeds.ring.now();
       feeds.used.now();
@@ -131,7 +143,8 @@ const feeds = {
     () => {
       const count_ = model.poolOf(view),
         pool = model.pools.find(other => other.name === count_?.name);
-      return pool ? `ring?network=${encodeURIComponent(pool.network)}&family=${count_.family}` : null;
+      if (!pool || count_.forServices) return null;
+      return `ring?network=${encodeURIComponent(pool.network)}&family=${count_.family}`;
     },
     15,
     answer => {
@@ -150,6 +163,17 @@ const feeds = {
     },
     5,
     answer => model.setAllocations(answer.allocations, model.map(view)?.view),
+  ),
+  services: feed(
+    () => {
+      const pool = model.poolOf(view);
+      return pool?.forServices ? describePath(pool.name, "pool", true) : null;
+    },
+    3,
+    answer => {
+      model.services = answer;
+      feeds.services.every_s = Math.min(Math.max(answer.addresses.length / 200, 3), 20);
+    },
   ),
 };
 
@@ -180,6 +204,7 @@ function show() {
   pools.show(model.counts, pool);
   if (isNew("members", model.members, model.check, model.electors, pool, view.members, view.sort))
     members.show(model, pool, view.members, view.sort);
+  showServices(pool?.forServices ? pool : null);
   get("map-name").textContent = pool ? `Addresses of ${pool.name}` : "Addresses";
   get("map-box").hidden = get("history-box").hidden = !data;
   const {ring, counts, pools: ranges, used, silent, colours} = model,
@@ -189,11 +214,21 @@ function show() {
   past.show(data, colours, now);
 }
 
+// `pool` is null unless a Service pool is chosen.
+function showServices(pool) {
+  get("service-box").hidden = !pool;
+  if (isNew("service pool", pool?.name)) feeds.services.now();
+  if (!pool) return;
+  const description = model.services?.subject.name === pool.name ? model.services : undefined;
+  if (isNew("services", pool.name, pool.family, description, view.services))
+    services.show(pool, description, view.services);
+}
+
 const header = () => summary.show(model, trouble(Object.values(feeds)), answered);
 
 // Start
 
-search.find(view.find);
+search.find(view.find, view.kind);
 for (const each of Object.values(feeds)) each.now();
 setInterval(() => {
   tick();

@@ -2,6 +2,7 @@
 
 import {Rows, el, get} from "./dom.js";
 import {isSame, isSilent} from "./story.js";
+import {link} from "./uses.js";
 import {age, count, noun, percent} from "./words.js";
 
 const SHOWN = 50,
@@ -46,6 +47,7 @@ export class Members {
       head.closest("th").toggleAttribute("aria-sort", used);
       if (used) head.closest("th").setAttribute("aria-sort", direction);
     }
+    get("member-box").classList.toggle("no-ring", Boolean(pool?.forServices));
     get("pool-share").textContent = pool ? `Share of ${pool.name}` : "Share";
     this.table.show(shown, member => member.incarnation, signature);
     this.tiles.show(
@@ -108,7 +110,7 @@ function described(model, pool) {
 }
 
 function swatch(member) {
-  const made = el("i", {class: "swatch"});
+  const made = el("i", {class: "swatch ring"});
   made.style.background = member.colour;
   return made;
 }
@@ -127,7 +129,7 @@ function row(member) {
         el(
           "span",
           {},
-          member.name,
+          link("node", member.name),
           member.self && el("small", {title: "The web UI gets its data from this node"}, " (this node)"),
         ),
       ),
@@ -135,8 +137,8 @@ function row(member) {
     el("td", {}, el("span", {class: `state ${member.shown}`, title: member.why}, member.shown)),
     el("td", {class: "num", "data-since": member.began}, since(member.began)),
     el("td", {class: "version"}, member.version),
-    el("td", {class: "num"}, member.share),
-    el("td", {class: "num"}, member.used),
+    el("td", {class: "num ring"}, member.share),
+    el("td", {class: "num ring"}, member.used),
     el("td", {class: "endpoint"}, member.endpoint),
     el("td", {class: "elector"}, member.elector ? "yes" : "no"),
   );

@@ -15,6 +15,7 @@ export class Model {
       members: [],
       pools: [],
       counts: [],
+      services: undefined,
       unanswered: [],
       ring: [],
       used: new Map(),
@@ -56,9 +57,19 @@ export class Model {
       this.electors = decisions.electors;
   }
 
+  setPools(pools) {
+    this.pools = pools;
+    this.setCounts(this.counts);
+  }
+
   // The default pool has the most allocations. It is chosen once, so that the map never switches by itself.
   setCounts(counts) {
-    this.counts = counts;
+    const forServices = new Set(this.pools.filter(isForServices).map(pool => pool.name));
+    // While all members respond, only addresses in transfer are unreachable, and Services can get those.
+    const settled = this.unanswered.length ? {} : {unreachable: 0};
+    this.counts = counts.map(count =>
+      forServices.has(count.name) ? {...count, ...settled, forServices: true} : count,
+    );
     this.defaultPool ??= [...counts].sort((a, b) => b.used - a.used)[0]?.name;
   }
 
@@ -105,11 +116,11 @@ export class Model {
     return this.pools.find(pool => pool.name === name)?.ranges.every(text => text.startsWith("100::")) ?? true;
   }
 
-  // What the map shows of the chosen pool; null before it is known.
+  // What the map shows of the chosen pool; null before it is known, and for a Service pool.
   map(chosen) {
     const count = this.poolOf(chosen),
       pool = this.pools.find(other => other.name === count?.name);
-    if (!pool || !this.ring.some(run => run.family === count.family)) return null;
+    if (!pool || count.forServices || !this.ring.some(run => run.family === count.family)) return null;
     const roots = pool.ranges.map(parseRange).filter(range => range.family === count.family);
     const asked = linked(chosen.range);
     const view =
@@ -134,6 +145,9 @@ export class Model {
     };
   }
 }
+
+const isForServices = ({definition}) =>
+  definition.services || definition.labels?.["weaveipam.io/managed-by"] === "services";
 
 // The block that a link names, or null if the text is no range.
 function linked(text) {

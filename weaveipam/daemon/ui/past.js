@@ -1,35 +1,33 @@
-// Shows who had an address, or which addresses a pod or key had.
+// Shows who had an address, or which addresses a user had.
 
 import {ask} from "./feed.js";
 import {el, table} from "./dom.js";
-import {userOf} from "./words.js";
+import {moment, userOf} from "./words.js";
 
-const HEADS = ["Address", "Name", "Key", "Node", "From", "To", "Ended"];
-const time = text => (text ? new Date(text).toLocaleString("sv") : ""); // as 2026-12-22 14:03:00
+const HEADS = ["Address", "Used by", "Node", "From", "To", "Ended"];
 
-// A folded section, which asks the members when it is opened. `subject` is encoded for a path.
-export function past(subject) {
-  const result = el("div", {"aria-live": "polite"}),
+// Shows the table `earlier`, if any. While a time is chosen, the history of that minute replaces it.
+export function past(name, earlier) {
+  const path = `cluster/history/${encodeURIComponent(name)}`,
+    usual = earlier ? [earlier] : [];
+  const result = el("div", {}, usual),
     minute = el("input", {type: "datetime-local", onchange: show});
 
   async function show() {
     const asked = minute.value;
-    let told;
+    let told = usual;
     try {
-      told = tell(await ask(`cluster/history/${subject}${asked && during(Date.parse(asked))}`));
+      if (asked) told = tell(await ask(path + during(Date.parse(asked))));
     } catch (error) {
       told = [el("p", {}, error.message)];
     }
     if (asked === minute.value) result.replaceChildren(...told);
   }
 
-  return el(
-    "details",
-    {id: "past", ontoggle: event => event.target.open && show()},
-    el("summary", {}, "History"),
-    el("label", {}, "Filter by time ", minute),
-    result,
-  );
+  const zone = Intl.DateTimeFormat().resolvedOptions().timeZone;
+  const field = el("label", {}, `Show the history at a time (${zone}) `, minute);
+  const head = el("div", {class: "head"}, earlier && el("h3", {}, "Earlier"), field);
+  return el("div", {id: "past"}, head, result);
 }
 
 function during(minute_ms) {
@@ -38,25 +36,16 @@ function during(minute_ms) {
 }
 
 function tell({entries, more, gaps = [], why_empty}) {
-  const zone = Intl.DateTimeFormat().resolvedOptions().timeZone;
   return [
     entries.length ? table(HEADS, entries.map(row)) : el("p", {}, why_empty ?? "Nothing was found."),
     ...gaps.map(gap => el("p", {class: gap.reason === "not-recorded" ? "note" : "incomplete"}, gap.detail)),
-    el(
-      "p",
-      {class: "note"},
-      `The table and the time field use the time zone ${zone}.`,
-      more && " To see older entries, filter by time.",
-    ),
+    ...(more ? [el("p", {class: "note"}, "weaveipam history lists more entries.")] : []),
   ];
 }
 
 function row({allocation: {addresses, labels, key, node, since}, until, ended}) {
-  return el(
-    "tr",
-    {},
-    el("td", {}, addresses.map(address => address.range).join(" ")),
-    [userOf(labels), key, node].map(cell => el("td", {class: "long"}, cell)),
-    [time(since), time(until) || "now", ended].map(cell => el("td", {}, cell)),
-  );
+  const ranges = addresses.map(address => address.range).join(" ");
+  const place = key.startsWith("service/") ? "" : node; // another node may have announced the address
+  const cells = [ranges, userOf(labels) || key, place, moment(since), moment(until) || "now", ended];
+  return el("tr", {}, cells.map(cell => el("td", {}, cell)));
 }

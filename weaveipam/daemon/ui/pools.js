@@ -38,7 +38,7 @@ export class Pools {
     this.rows.show(
       items,
       pool => `${pool.name} ${pool.family}`,
-      pool => JSON.stringify([...PARTS.map(part => pool[part]), pool.size, pool.chosen, pool.several]),
+      pool => [...PARTS, "size", "chosen", "several", "forServices"].map(part => pool[part]).join(),
     );
     get("more-pools").hidden = isShort;
     get("more-pools").textContent = this.all ? "Show fewer" : `Show all ${noun(counts.length, "pool")}`;
@@ -54,7 +54,7 @@ export class Pools {
         "aria-pressed": String(pool.chosen),
         onclick: () => choose(pool.name, pool.family),
       },
-      el("span", {class: "pool-name"}, name),
+      el("span", {class: "pool-name"}, name, pool.forServices && el("small", {}, " Services")),
       el("span", {class: "pool-share"}, fill(pool)),
       bar(pool),
       el(
@@ -76,7 +76,8 @@ export class Pools {
 const share = pool => (pool.size ? pool.used / pool.size : 0);
 
 export function bar(pool) {
-  const parts = PARTS.filter(part => pool[part] > 0).map(part => {
+  const present = PARTS.filter(part => pool[part] > 0);
+  const parts = present.map(part => {
     const made = el("i", {class: part});
     made.style.flexGrow = String(pool[part] / pool.size);
     return made;
@@ -86,7 +87,7 @@ export function bar(pool) {
     {
       class: "fill",
       role: "img",
-      "aria-label": PARTS.map(part => `${count(pool[part])} ${WORDS[part]}`).join(", "),
+      "aria-label": present.map(part => `${count(pool[part])} ${WORDS[part]}`).join(", "),
     },
     parts,
   );

@@ -1,119 +1,93 @@
-// Finds an address, a pod, a Service, a container or a key on any member.
+// Asks the daemon to describe what was typed or clicked, and shows the response above the rest of the page.
 
-import {ask} from "./feed.js";
-import {el, get, table} from "./dom.js";
+import {
+  addressTable,
+  earlierTable,
+  factList,
+  findingList,
+  isGroup,
+  kindName,
+  matchList,
+} from "./description.js";
+import {el, get} from "./dom.js";
+import {ask, describePath} from "./feed.js";
 import {past} from "./past.js";
-import {age, duration, names, userOf} from "./words.js";
-
-const ROWS_MAX = 50;
-
-// Tries the exact address or key, then an address as logs write it, and then parts of names.
-async function lookUp(text, subject) {
-  // An IPv4-mapped address is valid IPv6, so the lookup would reject it as being in no pool.
-  const exact = /^::ffff:/i.test(text) ? null : await ask("cluster/lookup/" + subject);
-  if (exact?.found.length || exact?.pool) return exact;
-  const {address} = await ask(`cluster/history/${subject}?local=true`);
-  if (address) return {...(await ask("cluster/lookup/" + address)), address};
-  const {allocations, unanswered} = await ask("cluster/allocations?" + new URLSearchParams({search: text}));
-  return {found: allocations, unanswered};
-}
+import {clock} from "./words.js";
 
 export class Search {
-  // `wanted` is called with the text, and `show` with a pool and an address for the map.
-  constructor(wanted, show) {
-    this.show = show;
-    this.text = "";
+  // `wanted` is called with a text and its kind, which is empty for a search.
+  // `mapButton` is called with a row of a description, and returns a button for the map, or null.
+  constructor(wanted, mapButton) {
+    Object.assign(this, {wanted, mapButton, text: "", kind: "", asking: null});
     this.input = get("find");
+    this.box = get("found");
     get("search").addEventListener("submit", event => {
       event.preventDefault();
-      wanted(this.input.value.trim());
+      this.open(this.input.value.trim(), "");
     });
     this.input.addEventListener("input", () => {
-      if (!this.input.value) wanted("");
+      if (!this.input.value) wanted("", "");
+    });
+    document.addEventListener("click", ({target}) => {
+      const {name, kind} = target.closest("[data-kind]")?.dataset ?? {};
+      if (!kind) return;
+      this.open(name, kind);
+      this.box.focus({preventScroll: true});
     });
   }
 
-  async find(text, again = false) {
-    if (text === this.text && !again) return;
-    this.text = this.input.value = text;
-    const box = get("found");
-    box.hidden = !text;
-    if (!text) return;
-    box.replaceChildren(el("p", {class: "note"}, `Searching for ${text} …`));
-    const subject = text.split("/").map(encodeURIComponent).join("/");
-    let told;
+  // Shows a description, and refreshes it if it is already shown.
+  open(text, kind) {
+    if (text && text === this.text && kind === this.kind) this.load();
+    else this.wanted(text, kind);
+    scrollTo(0, 0);
+  }
+
+  find(text, kind) {
+    if (text === this.text && kind === this.kind) return;
+    Object.assign(this, {text, kind});
+    this.input.value = text;
+    this.box.hidden = !text;
+    this.asking?.abort();
+    this.box.replaceChildren(el("p", {class: "note"}, `Searching for ${text} …`));
+    if (text) this.load();
+  }
+
+  async load(all = false) {
+    this.asking?.abort();
+    const {signal} = (this.asking = new AbortController());
+    let parts;
     try {
-      told = this.tell(text, await lookUp(text, subject));
+      parts = this.tell(await ask(describePath(this.text, this.kind, all), signal));
     } catch (error) {
-      told = [el("p", {}, error.message)];
+      parts = [el("p", {}, error.message)];
     }
-    if (text === this.text)
-      box.replaceChildren(
-        el(
-          "button",
-          {
-            type: "button",
-            class: "close",
-            "aria-label": "Close the result",
-            onclick: () => {
-              this.input.value = "";
-              this.input.dispatchEvent(new Event("input"));
-            },
-          },
-          "×",
-        ),
-        ...told,
-        past(subject),
-      );
+    if (signal.aborted) return;
+    const close = {type: "button", class: "close", "aria-label": "Close", onclick: () => this.wanted("", "")};
+    this.box.replaceChildren(el("button", close, "×"), ...parts.filter(Boolean));
   }
 
-  tell(typed, {found, owner, pool, unanswered, address: text = typed}) {
-    const rows = found
-      .slice(0, ROWS_MAX)
-      .flatMap(allocation => allocation.addresses.map(address => this.row(allocation, address)));
-    const silent = unanswered.map(member => member.name),
-      [first] = unanswered;
+  tell(description) {
+    const {subject, matches, addresses, earlier, more, missing, findings} = description;
+    const rest = [
+      more && el("button", {type: "button", class: "copy", onclick: () => this.load(true)}, "Show all"),
+      ...missing.map(sentence => el("p", {class: "incomplete"}, sentence)),
+      findings.length && findingList(findings),
+    ];
+    if (!subject) return [heading("matches for", this.text), matchList(matches), ...rest];
+    const onMap = subject.kind === "address" && addresses.length > 0 && this.mapButton(addresses[0]);
     return [
-      rows.length
-        ? table(["Address", "Pool", "Name", "Key", "Node", "Age"], rows)
-        : el(
-            "p",
-            {},
-            owner
-              ? `${text} ${silent.length ? "may be" : "is not"} in use. ${owner} owns it, in pool ${pool}.`
-              : pool
-                ? `${text} is not in use, and has no owner yet. It is in pool ${pool}.`
-                : `No current allocation matches ${text}.`,
-          ),
-      found.length > ROWS_MAX &&
-        el("p", {class: "note"}, `Showing ${ROWS_MAX} of ${found.length} matches. Type more of the name.`),
-      silent.length &&
-        el(
-          "p",
-          {class: "incomplete"},
-          `The result may be incomplete, because ${names(silent)} did not respond.`,
-          first.seconds_in_state && first.state !== "alive" &&
-            ` ${first.name} has been ${first.state} for ${duration(first.seconds_in_state)}.`,
-        ),
-    ].filter(Boolean);
+      heading(kindName(subject.kind), subject.name, onMap),
+      factList(description),
+      addresses.length && addressTable(description),
+      !isGroup(subject) && past(subject.name, earlier.length > 0 && earlierTable(earlier)),
+      ...rest,
+    ];
   }
+}
 
-  row(allocation, address) {
-    const user = userOf(allocation.labels);
-    return el(
-      "tr",
-      {},
-      el(
-        "td",
-        {},
-        el(
-          "button",
-          {type: "button", class: "link", onclick: () => this.show(address.pool, address.address)},
-          address.range,
-        ),
-      ),
-      [address.pool, user, allocation.key, allocation.node].map(cell => el("td", {class: "long"}, cell)),
-      el("td", {}, allocation.since ? age((Date.now() - Date.parse(allocation.since)) / 1000) : ""),
-    );
-  }
+// A description is not refreshed as the rest of the page is, so it has its own time.
+function heading(kind, name, button) {
+  const title = el("h2", {}, el("span", {class: "kind"}, kind), " ", name);
+  return el("div", {class: "head"}, title, el("time", {}, `as of ${clock(Date.now())}`), button);
 }

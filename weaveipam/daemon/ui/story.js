@@ -31,9 +31,9 @@ export function sentences(model) {
   return [
     ...lostQuorum(quorum),
     ...removals(decisions, members),
-    ...silences(members, decisions, unanswered, explained),
+    ...silences(members, decisions, unanswered, explained, counts),
     ...reported(problems.filter(isShown)),
-    ...earlierIdentities(unanswered.filter(member => !explained.has(member.name))),
+    ...earlierIdentities(unanswered.filter(member => !explained.has(member.name)), counts),
     ...states(check?.members ?? []),
     ...fills(counts, pools, problems),
     ...refusals(members, unanswered),
@@ -100,12 +100,12 @@ const asSentence = why =>
 const are = list => (list.length === 1 ? "is" : "are");
 
 // Members that fell silent together are probably behind a cut. A single one is probably down.
-function silences(members, decisions, unanswered, explained) {
+function silences(members, decisions, unanswered, explained, counts) {
   const removing = new Set(decisions?.fenced.map(peer => peer.incarnation));
   const silent = members.filter(member => isSilent(member) && !removing.has(member.incarnation));
   const there = members.filter(isMember);
   const others = silent.filter(member => !explained.has(member.name));
-  const told = together(others).map(group => silence(group, unanswered));
+  const told = together(others).map(group => silence(group, unanswered, counts));
   if (2 * silent.length > there.length) {
     const heard = there.length - silent.length;
     told.unshift({
@@ -129,7 +129,7 @@ export function together(members) {
   return groups;
 }
 
-function silence(group, unanswered) {
+function silence(group, unanswered, counts) {
   const which = group.map(member => member.name),
     key = `silent ${group.map(member => member.incarnation).sort()[0]}`,
     ago = duration(group[0].seconds_in_state);
@@ -145,15 +145,22 @@ function silence(group, unanswered) {
     text = `${member.name} has been unreachable for ${ago}.`;
   if (member.state === "suspect") return {key, level: "warn", text};
   const advice = unanswered.find(other => other.incarnation === member.incarnation)?.advice;
-  return {key, level: "bad", text, ...advised("Other nodes cannot allocate its addresses.", advice)};
+  return {key, level: "bad", text, ...advised(stranded("Other nodes cannot", counts), advice)};
+}
+
+// Names the pools in which the daemon counts unreachable addresses, because a Service pool's stay usable.
+function stranded(who, counts) {
+  const pools = [...new Set(counts.filter(pool => pool.unreachable).map(pool => pool.name))];
+  if (!pools.length) return "";
+  return `${who} allocate its addresses in the ${pools.length > 1 ? "pools" : "pool"} ${names(pools)}.`;
 }
 
 // Their daemons may run, so the table of members does not have them.
-function earlierIdentities(unanswered) {
+function earlierIdentities(unanswered, counts) {
   const earlier = unanswered.filter(member => member.earlier && !member.closed);
   if (!earlier.length) return [];
   const text = `An earlier identity of ${names(earlier.map(member => member.name))} was never removed.`;
-  return [{level: "warn", text, ...advised("No node can allocate its addresses.", earlier[0].advice)}];
+  return [{level: "warn", text, ...advised(stranded("No node can", counts), earlier[0].advice)}];
 }
 
 // A sentence and the advice of the daemon. The command at its end is set apart, so that it can be copied.
@@ -237,6 +244,9 @@ function refusals(members, unanswered) {
 const TOLD = ["not-ready", "owner-away", "no-quorum"]; // kinds that other sentences are about
 const LEVEL_OF = {critical: "bad", warning: "warn", info: "news"};
 const OF_A_KIND = 3; // each node of a large cluster can have its own sentence
+
+// The findings of a description, as sentences.
+export const findings = problems => reported(problems).map(withRemovalWarning);
 
 // Only the steps have commands, because the summary can quote users.
 function reported(problems) {

@@ -68,6 +68,9 @@ export function shortNames(all) {
   return new Map(all.map(name => [name, name.slice(head, name.length - tail) || name]));
 }
 
-export function clock(moment) {
-  return new Date(moment).toLocaleTimeString("en-GB");
+// 2026-12-22 14:03:00, in the browser's time zone. Empty if the time is unknown.
+export const moment = time => (time ? new Date(time).toLocaleString("sv") : "");
+
+export function clock(time) {
+  return new Date(time).toLocaleTimeString("en-GB");
 }

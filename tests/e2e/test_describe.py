@@ -6,6 +6,7 @@ import asyncio
 import json
 from collections.abc import AsyncIterator, Callable, Iterator
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import quote
@@ -73,9 +74,8 @@ class World:
 
     async def describe(self, *words: str, shows: str = "") -> str:
         """Returns the output of `describe`, once it contains a text."""
-        return await async_wait_until(
-            lambda: self.run("describe", *words), accept=lambda it: shows in it, pause_s=0.2, timeout_s=WAIT_S
-        )
+        run = partial(self.run, "describe", *words)
+        return str(await async_wait_until(run, accept=lambda it: shows in it, pause_s=0.2, timeout_s=WAIT_S))
 
     async def until(self, read: Callable[[], Any]) -> Any:
         """Lets the controller work until an async function returns something, and returns that."""
@@ -151,7 +151,7 @@ async def world(cluster: AnnouncingCluster) -> AsyncIterator[World]:
         world = World(cluster, dict(zip(CLIENTS, clients, strict=True)))
         clock, log = Clock(), world.rig.controller.reports.append
         election = LeaderElection(world.rig.admin, NAMESPACE, LEASE, "test", Log(log, clock.now), clock)
-        async with in_background(election.run(asyncio.Event().wait)):  # shows the daemons a controller
+        async with in_background(election.run(partial(asyncio.sleep, 3600))):  # so that a controller leads
             await world.add_pool("lan", LAN)
             yield world
 
@@ -303,7 +303,8 @@ async def test_pods(world: World) -> None:
     await pods.start([Request("fixed", lot, STATIC), Request("any", lot, NAMED)])
     assert len(await pods.addresses()) == 2
     containers = [{"name": "main", "image": "none"}]
-    for name, spec in {"new": {}, "host": {"hostNetwork": True}, "stuck": {"nodeName": "node-1"}}.items():
+    specs: dict[str, Object] = {"new": {}, "host": {"hostNetwork": True}, "stuck": {"nodeName": "node-1"}}
+    for name, spec in specs.items():
         pod = await admin.create(
             PODS, {"metadata": {"name": name}, "spec": {"containers": containers, **spec}}, TENANT
         )
@@ -325,7 +326,7 @@ async def test_pods(world: World) -> None:
     assert " blue node-1 dynamic" in await world.describe("pod", "any")
     assert "Reason: It is not scheduled to a node." in await world.describe("new")
     assert "Reason: It has hostNetwork" in await world.describe("host")
-    assert "there is no pool red.\nFix: Correct the annotations" in await world.describe("stuck")
+    assert "there is no pool red.\nFix: Correct the pod's" in await world.describe("stuck")
     assert "Pods: 2, with 2 addresses" in await world.describe("node", "node-1")
     await world.add_service("any")
     assert f"pod {TENANT}/any\nservice {TENANT}/any" in await world.describe("any")

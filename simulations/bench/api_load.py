@@ -34,7 +34,7 @@ from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.kubernetes.bootstrap import Bootstrap
 from weaveipam.daemon.kubernetes.node_watch import NodeWatch
 from weaveipam.daemon.kubernetes.pod_cache import PodCache
-from weaveipam.daemon.kubernetes.services.election_loop import ElectionLoop
+from weaveipam.daemon.kubernetes.services.driver import ElectionDriver
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, NAMESPACES, NODES, PODS, Client, Object
@@ -309,7 +309,7 @@ async def _start_clients(
     for work in (
         PodCache(client, name, report).follow(),
         NodeWatch(client, name, folder, ask, report).run(),
-        ElectionLoop(client, name, folder, ask).follow(),
+        ElectionDriver(client, name, folder, ask).follow(),
         keys.follow(client, ask),
         Bootstrap(client, config, ask, report, tuple).run(keys),
     ):

@@ -23,9 +23,9 @@ from weaveipam.core.protocol.fitness import KUBE_PROXY, Fault
 from weaveipam.core.protocol.node_profile import Address, profile_from_document
 from weaveipam.core.protocol.requests.settings import SetProfile
 from weaveipam.core.protocol.requests.status import GetMembers, GetServicePools
-from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.proxy_health import POLL_S, ProxyHealth, Response
+from weaveipam.daemon.kubernetes.services.state_machine import ElectionStateMachine, Inputs
 from weaveipam.kube.service_status import Announced
 from weaveipam.routing.services import choice
 from weaveipam.routing.services.messages import (
@@ -46,7 +46,7 @@ NEIGHBOUR_S = 30.0
 class _Daemon:
     """The parts of a daemon that elect nodes."""
 
-    election: ElectionState
+    election: ElectionStateMachine
     proxy: ProxyHealth
     inputs: Inputs = field(default_factory=lambda: Inputs(None, None))
     findings: Sequence[Problem] = ()
@@ -303,7 +303,7 @@ class Segment:
         return name not in self.filtered or source in self.allowed
 
     def report(self, name: str, request: SendReport) -> choice.Response | None:
-        """Passes a report to a daemon, as `ElectionLoop.poll` does."""
+        """Passes a report to a daemon, as `ElectionDriver.poll` does."""
         if (daemon := self._running.get(name)) is None:
             return None
         report, now = profile_from_document(request.document), self.cluster.now
@@ -350,8 +350,10 @@ class Segment:
 
     def _start_election(self, name: str) -> None:
         now = self.cluster.now
-        last = self._stopped.get(name) or _Daemon(ElectionState(name, {}, now), ProxyHealth("", None, now))
-        election = ElectionState(name, last.election.hosts, now, last.election.prerequisites)
+        last = self._stopped.get(name) or _Daemon(
+            ElectionStateMachine(name, {}, now), ProxyHealth("", None, now)
+        )
+        election = ElectionStateMachine(name, last.election.hosts, now, last.election.prerequisites)
         self._running[name] = _Daemon(election, ProxyHealth(KUBE_PROXY, last.proxy.memory, now))
 
     def _serve(self, name: str, daemon: _Daemon, services: object, now: float) -> None:

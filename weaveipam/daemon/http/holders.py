@@ -23,11 +23,11 @@ from weaveipam.core.protocol.requests.history import CONTAINER_LABEL
 from weaveipam.core.protocol.requests.remote import AskMembers, MemberRequest, MemberResponses
 from weaveipam.core.protocol.values import MANAGED_BY_LABEL, MANAGED_BY_SERVICES, MemberState
 from weaveipam.daemon.http.member_queries import PAGE, MemberQueries, allocation_documents, unanswered_members
-from weaveipam.daemon.kubernetes.services.election_loop import ElectionLoop
+from weaveipam.daemon.kubernetes.services.driver import ElectionDriver
 from weaveipam.daemon.kubernetes.services.model import ServedAddress
 from weaveipam.daemon.paging import yield_to_clients
 
-ELECTION: web.AppKey[ElectionLoop | None] = web.AppKey("election")
+ELECTION: web.AppKey[ElectionDriver | None] = web.AppKey("election")
 """The application key for the election of announcers, which only a daemon on Kubernetes has."""
 USER_KINDS = ("pod", "service", "claim", "container", "key")
 SECOND_WAIT_S = 0.5

@@ -28,7 +28,7 @@ from weaveipam.daemon.kubernetes.pod_cache import PodCache
 from weaveipam.daemon.kubernetes.pod_locator import PodLocator
 from weaveipam.daemon.kubernetes.registration import Registration
 from weaveipam.daemon.kubernetes.services.calico import detections
-from weaveipam.daemon.kubernetes.services.election_loop import ElectionLoop
+from weaveipam.daemon.kubernetes.services.driver import ElectionDriver
 from weaveipam.daemon.kubernetes.services.host_ports import host_port_conflicts
 from weaveipam.daemon.kubernetes.services.preview import preview
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
@@ -50,7 +50,7 @@ class KubernetesParts(NamedTuple):
     allocate: Callable[[Allocate], Awaitable[Response]]
     """Serves a client's allocation request, with the help of the Service ledger if necessary."""
     pods: PodCache | None = None
-    election: ElectionLoop | None = None
+    election: ElectionDriver | None = None
     findings: Callable[[], Iterable[Problem]] = tuple
     """Returns the problems with this daemon's Node, for `weaveipam check`."""
     tasks: Callable[[], dict[str, Work]] = dict
@@ -77,9 +77,9 @@ def _calico_detections(node: NodeWatch, pods: PodCache) -> list[CalicoDetection]
 
 def _create_election(
     client: Client, config: Config, ask: Ask, node: NodeWatch, pods: PodCache
-) -> ElectionLoop:
+) -> ElectionDriver:
     """Returns the Service election, which runs again whenever this Node or its pods change."""
-    election = ElectionLoop(
+    election = ElectionDriver(
         client,
         config.name,
         config.data_dir,

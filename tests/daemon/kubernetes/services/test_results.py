@@ -20,10 +20,10 @@ from weaveipam.core.protocol.requests.status import MemberList, MemberView, Serv
 from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.daemon.kubernetes.services.candidates import PoolRules
 from weaveipam.daemon.kubernetes.services.election import NodeElection
-from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.proxy_health import ProxyStatus
 from weaveipam.daemon.kubernetes.services.results import ElectionResults
+from weaveipam.daemon.kubernetes.services.state_machine import ElectionStateMachine, Inputs
 from weaveipam.kube.service_status import Announced, Announcers
 from weaveipam.routing.services.choice import parse_response
 from weaveipam.routing.services.session import Session
@@ -92,7 +92,7 @@ class Daemon:
     """An election that is given only the changes, as in the daemon."""
 
     def __init__(self, world: World) -> None:
-        self.state = ElectionState(ME, dict(world.hosts), 0)
+        self.state = ElectionStateMachine(ME, dict(world.hosts), 0)
         self.addresses: dict[str, object] = dict.fromkeys(ADDRESSES)
         self._world = world
         self._seen: dict[str, object] = {}
@@ -264,7 +264,7 @@ def random_changes(world: World, seed: int, count: int) -> Iterator[int]:
 def compare_with_full_election(seed: int, results: type[ElectionResults] = ElectionResults) -> None:
     """Asserts after each random change that the daemon and a client have the result of a full election."""
     world = World({name: plain_profile(name) for name in NAMES[:4]})
-    daemon, oracle, client = Daemon(world), ElectionState(ME, dict(world.hosts), 0), Session()
+    daemon, oracle, client = Daemon(world), ElectionStateMachine(ME, dict(world.hosts), 0), Session()
     daemon.state.results = results(ME)
     for number in random_changes(world, seed, 400):
         # A host name among the node's addresses is ignored, but a new one makes the oracle build its view

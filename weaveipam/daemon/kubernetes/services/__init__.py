@@ -1,5 +1,5 @@
 """
 Elects the node that announces each Service address. `weaveipam routes` on that node then announces it.
 
-Every daemon runs the same election. Start with `election` for the rules, and `cache` for the watched objects.
+Every daemon runs the same election. `README.md` follows one address through the modules.
 """

@@ -23,7 +23,7 @@ from weaveipam.system import files
 FILE_NAME = "announced-services"
 """The file in the data directory that stores the latest `Snapshot`, as JSON."""
 PREREQUISITES_FILE = "prerequisites"
-"""The file that stores `ElectionState.prerequisites`. It is separate, so that an operator can delete it."""
+"""The file that stores `ElectionStateMachine.prerequisites`. It is separate, so that it can be deleted."""
 
 
 class Snapshot(NamedTuple):

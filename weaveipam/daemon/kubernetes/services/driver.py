@@ -1,8 +1,8 @@
 """
 Reruns the Service election whenever its inputs change, and serves `GET /v1/announcements`.
 
-This is the I/O layer around `ElectionState`. The local `weaveipam routes` process long-polls the endpoint for
-the result, and sends *reports* that describe the node's interfaces and probe results.
+This is the I/O layer around `ElectionStateMachine`. The local `weaveipam routes` process long-polls the
+endpoint for the result, and sends *reports* that describe the node's interfaces and probe results.
 """
 
 from __future__ import annotations
@@ -30,7 +30,6 @@ from weaveipam.core.protocol.requests.status import (
     ServicePools,
 )
 from weaveipam.daemon.kubernetes.services.cache import ServiceCache
-from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs, Outcome
 from weaveipam.daemon.kubernetes.services.events import AnnouncingEvents
 from weaveipam.daemon.kubernetes.services.model import Advertising, AnnouncedService, ServedAddress
 from weaveipam.daemon.kubernetes.services.outages import AnnouncementState, OutageTimer
@@ -45,6 +44,7 @@ from weaveipam.daemon.kubernetes.services.snapshot import (
     read_snapshot,
     write_prerequisites,
 )
+from weaveipam.daemon.kubernetes.services.state_machine import ElectionStateMachine, Inputs, Outcome
 from weaveipam.kube.client import Client
 
 PAUSE_FACTOR = 4
@@ -55,7 +55,7 @@ STORE_S = 5.0
 """Minimum seconds between two writes of the snapshot to disk."""
 
 
-class ElectionLoop:
+class ElectionDriver:
     """
     Keeps the result of the election up to date while `follow` runs.
 
@@ -100,7 +100,7 @@ class ElectionLoop:
         self._services = ServiceCache(client, self._due.set, known=self._stored or ())
         stored = stored or Snapshot(())
         prerequisites = read_prerequisites(self._prerequisites_file)
-        self._state = ElectionState(name, stored.hosts, time.monotonic(), prerequisites)
+        self._state = ElectionStateMachine(name, stored.hosts, time.monotonic(), prerequisites)
         self._report: tuple[NodeProfile | None, float] = None, -math.inf
         """The latest report from `weaveipam routes`, and when it arrived."""
         self._inputs = Inputs(None, None, servers=stored.servers, calico=stored.calico)

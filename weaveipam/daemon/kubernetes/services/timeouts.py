@@ -32,7 +32,7 @@ UNWATCHED_S = 5.0
 """Seconds without a watch of the Services after which other nodes are told. A reconnection is quicker."""
 
 
-class ElectionTimers:
+class ElectionTimeouts:
     """The deadlines of one daemon, which started at `now`. A deadline that does not apply is infinite."""
 
     def __init__(self, now: float) -> None:

@@ -1,5 +1,5 @@
 """
-Holds the state that the Service election needs between runs, and applies the `election_timers`.
+Holds the state that the Service election needs between runs, and applies the `timeouts`.
 
 `election` decides which node announces each Service address, but knows nothing about time. This module
 decides when a node counts as down, and prepares the election's input. It performs no I/O and reads no clock,
@@ -40,7 +40,6 @@ from weaveipam.daemon.kubernetes.services.announcement_table import Announcement
 from weaveipam.daemon.kubernetes.services.candidates import PoolRules
 from weaveipam.daemon.kubernetes.services.declining import decline
 from weaveipam.daemon.kubernetes.services.election import NodeElection
-from weaveipam.daemon.kubernetes.services.election_timers import ElectionTimers
 from weaveipam.daemon.kubernetes.services.layout import Layout, canonical, layouts_of
 from weaveipam.daemon.kubernetes.services.link_health import LinkHealth
 from weaveipam.daemon.kubernetes.services.members import Members
@@ -50,6 +49,7 @@ from weaveipam.daemon.kubernetes.services.presence import ClusterView, DaemonPod
 from weaveipam.daemon.kubernetes.services.proxy_health import ProxyStatus, proxy_in_use
 from weaveipam.daemon.kubernetes.services.results import ElectionResults
 from weaveipam.daemon.kubernetes.services.terms import BASE, advance_terms
+from weaveipam.daemon.kubernetes.services.timeouts import ElectionTimeouts
 from weaveipam.daemon.kubernetes.services.verdict import Evidence, OwnVerdict
 from weaveipam.daemon.kubernetes.services.watchers import WatchedLink
 
@@ -118,7 +118,7 @@ class _View(NamedTuple):
     gateways: Sequence[Address]
 
 
-class ElectionState:
+class ElectionStateMachine:
     """
     The election state of one daemon.
 
@@ -148,7 +148,7 @@ class ElectionState:
         self._declined: Mapping[Address, str] = {}
         """The addresses that this node leaves to others while some daemon ignores verdicts."""
         self._members = Members()
-        self._timers = ElectionTimers(now)
+        self._timers = ElectionTimeouts(now)
         self._profiles_when_deaf: Mapping[str, bytes] = {}
         """The other members' profiles when this node's pings began to fail. Empty once one has changed."""
         self._pings_fail = False

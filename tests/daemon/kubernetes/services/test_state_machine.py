@@ -13,9 +13,9 @@ from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.core.protocol.node_profile import CONFLICTS_MAX, NodeProfile, decode_profile, encode_profile
 from weaveipam.core.protocol.requests.status import GetMembers, MemberList, MemberView, ServicePools
 from weaveipam.core.protocol.values import Endpoint, MemberState
-from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs
-from weaveipam.daemon.kubernetes.services.election_timers import FIRST_REPORT_TIMEOUT_S
 from weaveipam.daemon.kubernetes.services.members import ABANDON_S, SUSPECT_S, Members
+from weaveipam.daemon.kubernetes.services.state_machine import ElectionStateMachine, Inputs
+from weaveipam.daemon.kubernetes.services.timeouts import FIRST_REPORT_TIMEOUT_S
 from weaveipam.routing.services.announcer import WAIT_S
 
 pytestmark = pytest.mark.computes
@@ -65,7 +65,9 @@ def test_a_late_first_report_does_not_exclude_a_control_plane_node() -> None:
     members = MemberList((replace(me, profile=encode_profile(NodeProfile(ignores_label=True), 1000)),))
     inputs = Inputs({}, members, ServicePools((), ((EXCLUDED, ""),)))
 
-    profile = decode_profile(ElectionState("a", {}, 0).step(inputs, FIRST_REPORT_TIMEOUT_S).profile or b"")
+    profile = decode_profile(
+        ElectionStateMachine("a", {}, 0).step(inputs, FIRST_REPORT_TIMEOUT_S).profile or b""
+    )
 
     assert profile is not None
     assert (False, False) == (profile.is_running, profile.is_excluded)

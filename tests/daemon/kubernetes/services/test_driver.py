@@ -27,7 +27,7 @@ from weaveipam.core.protocol.requests.status import (
     MemberView,
 )
 from weaveipam.core.protocol.values import Endpoint, MemberState
-from weaveipam.daemon.kubernetes.services.election_loop import ElectionLoop
+from weaveipam.daemon.kubernetes.services.driver import ElectionDriver
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.snapshot import FILE_NAME, Snapshot, SnapshotWriter
 from weaveipam.kube.access import Access, from_kubeconfig
@@ -67,7 +67,7 @@ async def test_failover_outlasts_a_mistake_in_reading(tmp_path: Path) -> None:
         ]
         return MemberList(tuple(views))
 
-    announcements = ElectionLoop(cast("Client", BrokenClient()), "a", tmp_path, ask)
+    announcements = ElectionDriver(cast("Client", BrokenClient()), "a", tmp_path, ask)
     async with asyncio.timeout(PATIENCE_S), asyncio.TaskGroup() as group:
         following = group.create_task(announcements.follow())
         before = await announcements.poll(node, None, 0)
@@ -124,7 +124,7 @@ async def test_a_daemon_that_starts_takes_no_address_of_another(
     SnapshotWriter(tmp_path / FILE_NAME).write(Snapshot([service], hosts={"b": "192.0.2.2"}))
 
     async with Client(Access("")) as client, asyncio.timeout(PATIENCE_S):
-        loop = ElectionLoop(client, "a", tmp_path, Gossip(a=None, **other).ask)
+        loop = ElectionDriver(client, "a", tmp_path, Gossip(a=None, **other).ask)
         async with in_background(loop.follow()):
             answer = json.loads(await loop.poll(profile(1), None, 0))
             while not answer["known"]:
@@ -140,7 +140,7 @@ async def test_the_profile_follows_the_pod(tmp_path: Path) -> None:
     gossip, is_ready = Gossip(a=profile(1)), asyncio.Event()
 
     async with Client(Access("")) as client:
-        loop = ElectionLoop(client, "a", tmp_path, gossip.ask, is_ready=is_ready.is_set)
+        loop = ElectionDriver(client, "a", tmp_path, gossip.ask, is_ready=is_ready.is_set)
         async with in_background(loop.follow()):
             await async_wait_until(
                 lambda: gossip.profiles["a"] == encode_profile(profile(1, is_ready=False), 999)
@@ -169,7 +169,7 @@ async def test_a_repeated_report_needs_no_election(tmp_path: Path) -> None:
         return bool(requests)
 
     async with Client(Access("")) as client, asyncio.timeout(PATIENCE_S):
-        loop = ElectionLoop(client, "a", tmp_path, ask)
+        loop = ElectionDriver(client, "a", tmp_path, ask)
         async with in_background(loop.follow()):
             # The failure of the API client is an input too, and can coincide with a report.
             assert sum([await elects(profile(1)) for _ in range(20)]) < 5
@@ -199,7 +199,7 @@ async def test_a_node_writes_an_event_when_it_takes_an_address(any_kubeconfig: P
         await create_service(admin, "taken", [taken], ["a"])
         await create_service(admin, "routed", [Announced("198.51.100.1", "remote")], ["a"])
         async with Client(replace(access, certificate=None, key=None, token=token)) as client:
-            loop = ElectionLoop(client, "a", tmp_path, Gossip(a=None).ask)
+            loop = ElectionDriver(client, "a", tmp_path, Gossip(a=None).ask)
             async with in_background(loop.follow()), in_background(loop.events.run()):
                 await async_wait_until(
                     lambda: report(kept), accept=lambda answer: len(json.loads(answer)["addresses"]) == 3
@@ -239,7 +239,7 @@ async def test_the_event_names_the_node_that_wins_a_contest(any_kubeconfig: Path
         for name, announced in {"moved": moved, "contested": contested, "last": last}.items():
             await create_service(admin, name, [announced], ["b"])
         async with Client(replace(access, certificate=None, key=None, token=token)) as client:
-            loop = ElectionLoop(client, "a", tmp_path, gossip.ask)
+            loop = ElectionDriver(client, "a", tmp_path, gossip.ask)
             async with in_background(loop.follow()), in_background(loop.events.run()):
                 await async_wait_until(report, accept=lambda answer: last.address.encode() in answer)
                 await report(moved, contested)

@@ -131,6 +131,7 @@ image: $(VENV)/installed ## build deploy/Dockerfile into .cache for the image te
 check: $(VENV)/dev $(VENV)/installed ## check formatting, lint, types and import rules
 	@echo "ruff format"; $(BIN)/ruff format --check .
 	echo "ruff check"; $(BIN)/ruff check .
+	echo "tasks"; $(BIN)/python -m tools.unsupervised_tasks
 	echo "mypy"; $(BIN)/mypy
 	echo "lint-imports"; $(BIN)/lint-imports --no-logo
 

@@ -22,6 +22,7 @@ from weaveipam.kube.client import IPAM_CLAIMS, ApiError, Client, Object
 from weaveipam.kube.informer import Key
 from weaveipam.kube.objects import Condition, with_conditions, write_status
 from weaveipam.system.clock import Backoff
+from weaveipam.system.tasks import start_job
 
 RETRY_INITIAL_S, RETRY_MAX_S = 1.0, 60.0
 """The initial and the maximum delay before a failed status write is retried, in seconds."""
@@ -103,7 +104,7 @@ class ClaimStatuses:
         """
         if earlier := self._tasks.pop(claim, None):
             earlier.cancel()
-        task = asyncio.get_running_loop().create_task(self._write(claim, outcome, resumes=resumes))
+        task = start_job("claim status", self._write(claim, outcome, resumes=resumes))
         self._tasks[claim] = task
         task.add_done_callback(lambda _: self._tasks.get(claim) is task and self._tasks.pop(claim))
 

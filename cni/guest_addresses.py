@@ -170,10 +170,7 @@ class GuestAddresses:
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._has_news.wait(), pause_s)
             self._has_news.clear()
-            try:
-                await self.check()
-            except Exception as error:  # noqa: BLE001  # the next check may succeed
-                self._report(Report.error("pod-check-failed", detail=repr(error)))
+            await self.check()
 
     async def check(self) -> None:
         """Releases the held allocations whose guests are gone. Without the API server, they all stay."""

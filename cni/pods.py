@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable
+from functools import partial
 
 from cni.claimstatus import ClaimStatuses
 from cni.guest_addresses import GuestAddresses
@@ -18,7 +19,7 @@ from cni.vanished_pods import INTERVAL_S, VanishedPodDetector
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.daemon.kubernetes.pod_cache import PodCache
-from weaveipam.daemon.tasks import run_in_background
+from weaveipam.system.tasks import keep_running, stop_with
 
 SETTLED_S = 10.0
 """
@@ -64,12 +65,14 @@ def create_plugin(  # noqa: PLR0913 - most arguments are optional
         claims = ClaimStatuses(pod_cache.client, ask, report)
         stack.callback(claims.close)
         guests = GuestAddresses(ask, report, pod_cache)
-        run_in_background(stack, guests.run(settled_s, interval_s), "guest addresses")
+        stop_with(stack, keep_running("guest addresses", partial(guests.run, settled_s, interval_s)))
         ask = guests.ask
     vanished = VanishedPodDetector(ask, report, sandboxes, pods)
-    run_in_background(stack, _run_checks(vanished, claims, report, settled_s, interval_s), "pods")
+    stop_with(
+        stack, keep_running("pod checks", partial(_run_checks, vanished, claims, settled_s, interval_s))
+    )
     if pod_warnings is not None:
-        run_in_background(stack, pod_warnings.run(), "late pods")
+        stop_with(stack, keep_running("pod events", pod_warnings.run))
     return Plugin(
         vanished.ask,
         find,
@@ -83,20 +86,13 @@ def create_plugin(  # noqa: PLR0913 - most arguments are optional
 
 
 async def _run_checks(
-    vanished: VanishedPodDetector,
-    claims: ClaimStatuses | None,
-    report: Callable[[Report], None],
-    settled_s: float,
-    interval_s: float,
+    vanished: VanishedPodDetector, claims: ClaimStatuses | None, settled_s: float, interval_s: float
 ) -> None:
     """Checks for vanished pods periodically. The statuses of claims are resumed after the first check."""
     await asyncio.sleep(settled_s)
     while True:
-        try:
-            await vanished.check()
-            if claims is not None:
-                await claims.resume()
-                claims = None
-        except Exception as error:  # noqa: BLE001  # the next check may succeed
-            report(Report.error("pod-check-failed", detail=repr(error)))
+        await vanished.check()
+        if claims is not None:
+            await claims.resume()
+            claims = None
         await asyncio.sleep(interval_s)

@@ -23,6 +23,7 @@ from cni.spool import LogSink, Spool
 from weaveipam.core.protocol.effects import Report
 from weaveipam.daemon.check.refusals import RefusalTracker
 from weaveipam.daemon.transport.sockets import listen_unix, unlink_unix
+from weaveipam.system.tasks import keep_running, start_job
 
 BACKLOG = 512
 """The listen backlog of the socket. The kernel may cap it at `net.core.somaxconn`."""
@@ -110,7 +111,7 @@ class CniServer:
         server._server = await loop.create_unix_server(
             lambda: _Connection(server), sock=listener.socket, backlog=BACKLOG
         )
-        server._drainer = asyncio.create_task(server._keep_draining())  # noqa: TID251  # cancelled by close
+        server._drainer = keep_running("queued DEL calls", server._keep_draining)
         return server
 
     def stop_accepting(self) -> None:
@@ -204,7 +205,7 @@ class CniServer:
                     self._spool.tidy()
                 await self._drain()
                 self._plugin.refresh_routes()
-            except Exception as error:  # noqa: BLE001  # the next attempt may succeed
+            except OSError as error:
                 self._report(Report.error("cni-drain-failed", detail=repr(error)))
             await asyncio.sleep(self.limits.drain_interval_s)
 
@@ -251,7 +252,7 @@ class _Connection(asyncio.Protocol):
                 self._transport.write(encode_reply(AGAIN, b""))
                 self._transport.close()
                 return
-            self.task = asyncio.create_task(self._serve(request))  # noqa: TID251  # held here
+            self.task = start_job("CNI call", self._serve(request))
 
     def _reject(self, detail: str) -> None:
         self._server.report_bad_request(detail)

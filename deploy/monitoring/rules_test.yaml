@@ -477,6 +477,23 @@ tests:
               description: Run `weaveipam check --all` to see what is affected, and the fix.
               runbook: docs/monitoring.md#weaveipamoutage
 
+  - name: A task that keeps failing pages, unless it recovers
+    interval: 1m
+    input_series:
+      - series: weaveipam_findings{job="w",instance="a",kind="task-failing",area="cluster"}
+        values: 1x5
+      - series: weaveipam_findings{job="w",instance="recovered",kind="task-failing",area="cluster"}
+        values: 1 1 1 stale
+    alert_rule_test:
+      - alertname: WeaveipamTaskFailing
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: w, instance: a}
+            exp_annotations:
+              summary: A part of the daemon on a keeps failing.
+              description: Run `weaveipam check` on that node to see which part, and report the bug.
+              runbook: docs/monitoring.md#weaveipamtaskfailing
+
   - name: A duplicate pod IP pages unless it is brief, and an unallocated one only warns
     interval: 1m
     input_series:

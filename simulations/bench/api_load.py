@@ -27,7 +27,6 @@ from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
 from simulations.testbeds.hosts.announcing_cluster import create_service, create_slice
 from simulations.testbeds.installation import NAMESPACE, apply, install, slice_of
 from weaveipam.config.config import load
-from weaveipam.controller.manager import in_background
 from weaveipam.core.protocol.requests import Request, Response
 from weaveipam.core.protocol.requests.status import FormationStatus, GetFormationStatus, MemberList
 from weaveipam.core.protocol.values import Endpoint
@@ -40,6 +39,7 @@ from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, NAMESPACES, NODES, PODS, Client, Object
 from weaveipam.kube.discovery import OBJECT, SLICES
 from weaveipam.kube.service_status import SERVICES, Announced
+from weaveipam.system.tasks import in_background
 
 RBAC_MANIFEST = Path("deploy/services/node-rights.yaml")
 SLICE_SIZE = 100

@@ -22,7 +22,6 @@ from simulations.scale.large_cluster import LEADER, PATIENCE_S, SERVICE_POOL, SE
 from simulations.testbeds.hosts.namespaces import Lab
 from simulations.testbeds.waiting import async_wait_until
 from weaveipam.config.config import load
-from weaveipam.controller.manager import in_background
 from weaveipam.controller.pools.deletion import POOLS
 from weaveipam.core.protocol.requests.status import GetServicePools, ServicePools
 from weaveipam.daemon.kubernetes.bootstrap import Bootstrap
@@ -31,6 +30,7 @@ from weaveipam.daemon.kubernetes.node_events import report_wait_reason
 from weaveipam.daemon.kubernetes.registration import Registration
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.kube.client import NODES, Client
+from weaveipam.system.tasks import in_background
 
 NODE_COUNTS = (100, 1_000)
 NODES_MIN = 25
@@ -140,7 +140,7 @@ class _Clients:
         for work in (
             keys.follow(client, ask),
             Bootstrap(client, config, ask, _discard, tuple).run(keys),
-            Registration(client, ask).run(last_uid),
+            Registration(client, ask, last_uid).run(),
             self._ledgers[name].run(),
             report_wait_reason(client, name, ask),
         ):

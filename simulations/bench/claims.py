@@ -28,11 +28,12 @@ from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.log import Log
 from weaveipam.controller.machine_claims import controller
 from weaveipam.controller.machine_claims.cluster_api import ADDRESSES, CLAIMS, GROUP
-from weaveipam.controller.manager import Manager, in_background
+from weaveipam.controller.manager import Manager
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import Client, Kind
 from weaveipam.kube.watch import follow
 from weaveipam.system.clock import Clock
+from weaveipam.system.tasks import in_background
 
 MANIFEST = Path("deploy/claims/cluster-api.yaml")
 IN_USE = (100, 10_000)

@@ -26,7 +26,6 @@ from typing import NamedTuple
 from ring.ring import Peer, Run, Token
 from simulations.scale.fleet import KEYRING, PORT, PRESET
 from simulations.simulator.world.settled_cluster import SteadyState
-from weaveipam.controller.manager import in_background
 from weaveipam.core.gossip.gossip import Gossip
 from weaveipam.core.gossip.member_digest import PLACES
 from weaveipam.core.gossip.seal import OVERHEAD_BYTES, SESSION_BYTES, Seal
@@ -53,6 +52,7 @@ from weaveipam.core.state.extent import merge_spans
 from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.daemon.transport.transport import Transport
 from weaveipam.errors import PeerError
+from weaveipam.system.tasks import in_background
 
 RANGES_PER_MEMBER, RANGE_ADDRESSES = 3, 32
 """

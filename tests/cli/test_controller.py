@@ -28,7 +28,6 @@ from support.manager import managing
 from support.patience import PATIENCE_S
 from weaveipam.controller import main
 from weaveipam.controller.leader_election import LEASE_S, RETRY_S
-from weaveipam.controller.manager import in_background
 from weaveipam.controller.nodes.controller import CHECK_S, register
 from weaveipam.controller.pools.deletion import POOLS
 from weaveipam.controller.settings import Settings
@@ -49,6 +48,7 @@ from weaveipam.kube.client import (
     Object,
 )
 from weaveipam.kube.discovery import LEASE, REGISTERED
+from weaveipam.system.tasks import in_background
 
 MANIFESTS = Path(__file__).parents[2] / "deploy" / "kubernetes"
 

@@ -15,6 +15,7 @@ from simulations.testbeds.waiting import async_wait_until
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests.allocation import Collect, GetAllocations, Release
 from weaveipam.errors import StorageError
+from weaveipam.system.tasks import supervising
 
 
 async def test_calls_have_the_boot_of_this_host(
@@ -40,10 +41,11 @@ async def test_addresses_of_earlier_boots_are_released_without_a_call(
     reports: list[Report] = []
     allocator.responses.append(StorageError("the disk is full"))
     async with contextlib.AsyncExitStack() as stack:
+        stack.enter_context(supervising(reports.append))
         create_plugin(stack, allocator.ask, reports.append, sandboxes, settled_s=0)
         await async_wait_until(lambda: bool(reports))
-        assert "pod-check-failed" == reports[0].event
+        assert "task-failed" == reports[0].event
     await asyncio.sleep(0)
 
     assert {Collect, GetAllocations} >= {type(request) for request in allocator.asked}
-    assert "pods" not in {task.get_name() for task in asyncio.all_tasks()}
+    assert "pod checks" not in {task.get_name() for task in asyncio.all_tasks()}

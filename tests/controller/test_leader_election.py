@@ -27,10 +27,10 @@ from weaveipam.controller.leader_election import (
     LeaseRules,
 )
 from weaveipam.controller.log import Log
-from weaveipam.controller.manager import in_background
 from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, LEASES, NAMESPACES, Client
 from weaveipam.kube.discovery import LEASE, OBJECT, Discovery
+from weaveipam.system.tasks import in_background
 
 WALL = datetime(2026, 1, 1, tzinfo=UTC)
 FREE = {"spec": {"holderIdentity": ""}}

@@ -36,13 +36,13 @@ from support.machine_claims import DEPLOY
 from support.real_page import serving_ui
 from weaveipam.controller.leader_election import LeaderElection
 from weaveipam.controller.log import Log
-from weaveipam.controller.manager import in_background
 from weaveipam.controller.pools.deletion import POOLS
 from weaveipam.kube.client import EVENTS, PODS, Object
 from weaveipam.kube.discovery import LEASE, SLICES
 from weaveipam.kube.objects import condition_of
 from weaveipam.kube.service_status import SERVICES
 from weaveipam.system.clock import Clock
+from weaveipam.system.tasks import in_background
 
 pytestmark = [pytest.mark.slow, pytest.mark.root]
 

@@ -17,7 +17,6 @@ from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.installation import MANIFESTS, NAMESPACE, apply, install
 from simulations.testbeds.waiting import async_wait_until
 from weaveipam.config.config import load
-from weaveipam.controller.manager import in_background
 from weaveipam.core.protocol.keyring import PLAIN, UNSEALED, KeyRing
 from weaveipam.core.protocol.records import Born, Record
 from weaveipam.core.protocol.requests.status import FormationStatus, GetFormationStatus
@@ -29,6 +28,7 @@ from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, Client, ConflictError, ForbiddenError, NotFoundError
 from weaveipam.kube.discovery import OBJECT
 from weaveipam.kube.keys import SECRET, SECRETS, KeySecret, SecretContent
+from weaveipam.system.tasks import in_background
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio(loop_scope="module")]
 

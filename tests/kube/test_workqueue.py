@@ -8,9 +8,9 @@ from contextlib import asynccontextmanager
 
 from simulations.testbeds.waiting import async_wait_until
 from support.clock import AdvancingClock
-from weaveipam.controller.manager import in_background
 from weaveipam.kube.client import ConflictError, ExistsError
 from weaveipam.kube.workqueue import DONE, LONGEST_RETRY_S, Result, RetryError, Topic, WorkQueue
+from weaveipam.system.tasks import in_background
 
 NEWS, FREE = Topic("news"), Topic("free", in_turn=True)
 

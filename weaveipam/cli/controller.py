@@ -12,7 +12,7 @@ import click
 from weaveipam.cli.common import Failure, common, parse_duration, socket_flag
 from weaveipam.cli.flags import log_format_of, log_format_option, parse_endpoint_option
 from weaveipam.daemon.lazy_imports import lean_imports
-from weaveipam.errors import ConfigError
+from weaveipam.errors import WeaveipamError
 
 
 @common(
@@ -136,7 +136,7 @@ def controller(  # noqa: PLR0913 - one for each option
         reporter = Reporter(log_format_of(log_format), Level.INFO, sys.stderr)
         with asyncio.Runner(loop_factory=new_event_loop) as runner:
             runner.run(until_stopped(run(settings, reporter, Clock())))
-    except ConfigError as error:
+    except WeaveipamError as error:
         raise Failure(str(error)) from None
     except OSError as error:
         raise Failure(

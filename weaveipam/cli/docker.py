@@ -12,7 +12,7 @@ import click
 from weaveipam.cli.common import client, common, failing_on
 from weaveipam.cli.flags import Decorator, log_format_of, log_format_option
 from weaveipam.core.protocol.reports import Level
-from weaveipam.errors import ConfigError
+from weaveipam.errors import WeaveipamError
 from weaveipam.system.log import PlainLog
 
 
@@ -71,5 +71,5 @@ def docker(*, log_format: str | None, **options: Unpack[_Options]) -> None:
 
     settings = DriverSettings(daemon=client().endpoint.path, **options)
     log, notifier = PlainLog(log_format_of(log_format), Level.INFO, sys.stderr), Notifier(os.environ)
-    with failing_on(ConfigError):
+    with failing_on(WeaveipamError):
         asyncio.run(until_stopped(run(settings, log, lambda: notifier.ready("accepts calls of dockerd"))))

@@ -12,7 +12,7 @@ import click
 
 from weaveipam.cli.common import Failure, client, common, failing_on
 from weaveipam.cli.flags import log_format_of, log_format_option, parse_endpoint_option
-from weaveipam.errors import ConfigError
+from weaveipam.errors import WeaveipamError
 
 if TYPE_CHECKING:
     from weaveipam.core.protocol.values import Endpoint
@@ -126,7 +126,7 @@ def grpc(*, log_format: str | None, **options: Unpack[_Options]) -> None:
             f"this command needs the extra weaveipam[grpc] ({error}). "
             f"Install it: {sys.executable} -m pip install 'weaveipam[grpc]'"
         ) from None
-    with failing_on(ConfigError):
+    with failing_on(WeaveipamError):
         asyncio.run(
             run(_build_settings(options), Reporter(log_format_of(log_format), Level.INFO, sys.stderr))
         )

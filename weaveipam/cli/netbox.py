@@ -141,6 +141,7 @@ def _run(config: NetBoxConfig, work: Callable[[Synchronizer], Awaitable[T]], *, 
     from weaveipam.integrations.netbox.client import NetBox, token_reader  # noqa: PLC0415 - slow to import
     from weaveipam.integrations.netbox.main import FAILURES, Synchronizer  # noqa: PLC0415 - slow to import
     from weaveipam.system.log import PlainLog  # noqa: PLC0415 - slow to import
+    from weaveipam.system.tasks import TaskFailedError  # noqa: PLC0415 - slow to import
 
     token = token_reader(config.token_file, os.environ)
     client = load_or_fail(lambda: NetBox(config.url, token, config.ca_file, config.timeout))
@@ -158,5 +159,5 @@ def _run(config: NetBoxConfig, work: Callable[[Synchronizer], Awaitable[T]], *, 
         return asyncio.run(main())
     except UnreachableError as error:
         raise Unreachable(str(error)) from None
-    except FAILURES as error:
+    except (*FAILURES, TaskFailedError) as error:
         raise Failure(printable(str(error))) from None

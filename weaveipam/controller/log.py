@@ -13,6 +13,7 @@ from weaveipam.errors import ConfigError
 from weaveipam.integrations.nephio.errors import PlanError
 from weaveipam.kube.client import ApiError
 from weaveipam.kube.events import Event
+from weaveipam.system.tasks import root_cause, trace_of
 
 REPEAT_S = 600.0
 """Seconds before the same failure or event is logged again."""
@@ -60,10 +61,9 @@ class Log:
         if self._is_new(f"{group} {error}"):
             self._report(Report.warning("manager-failed", group=group, detail=str(error)))
 
-    def failed(self, name: str, error: Exception) -> None:
+    def failed(self, name: str, error: BaseException) -> None:
         """Logs a controller's failure as an API server error, a daemon error, or otherwise a bug."""
-        while isinstance(error, ExceptionGroup):
-            error = error.exceptions[0]
+        error = root_cause(error)
         if isinstance(error, ApiError | ConfigError):
             self.api_failed(error)
             return
@@ -74,7 +74,11 @@ class Log:
         place = f"{frames[-1].filename}:{frames[-1].lineno}" if frames else ""
         detail = f"{type(error).__name__}: {error}"
         if self._is_new(f"{name} {detail}"):
-            self._report(Report.error("controller-failed", part=name, detail=detail, place=place))
+            self._report(
+                Report.error(
+                    "controller-failed", part=name, detail=detail, place=place, trace=trace_of(error)
+                )
+            )
 
     def _is_new(self, message: str) -> bool:
         return self._recent.add(message, self._clock())

@@ -49,13 +49,14 @@ from weaveipam.controller.health import serve_health
 from weaveipam.controller.leader_election import LeaderElection
 from weaveipam.controller.log import Log
 from weaveipam.controller.machine_claims.admission import AdmissionReviews
-from weaveipam.controller.manager import Manager, in_background
+from weaveipam.controller.manager import Manager
 from weaveipam.controller.settings import Settings
 from weaveipam.controller.webhook import server as webhook
 from weaveipam.core.protocol.effects import Report
 from weaveipam.kube.client import Client
 from weaveipam.kube.discovery import LEASE, Discovery
 from weaveipam.system.clock import Clock
+from weaveipam.system.tasks import in_background, supervising
 
 
 async def run(settings: Settings, report: Callable[[Report], None], clock: Clock) -> None:
@@ -63,6 +64,7 @@ async def run(settings: Settings, report: Callable[[Report], None], clock: Clock
     log = Log(report, clock.now)
     identity = f"{socket.gethostname()}_{secrets.token_hex(4)}"
     async with AsyncExitStack() as stack:
+        stack.enter_context(supervising(report))
         client = await stack.enter_async_context(Client(settings.access))
         discovery = None if settings.only_claims else Discovery(client, settings.namespace)
         election = LeaderElection(client, settings.namespace, LEASE, identity, log, clock, discovery)
@@ -75,6 +77,7 @@ async def run(settings: Settings, report: Callable[[Report], None], clock: Clock
             log=log,
             clock=clock,
             still_leads=election.still_leads,
+            failing_until={},  # shared, so that the leader also reports its webhook
         )
         if settings.http is not None:
             await stack.enter_async_context(
@@ -83,7 +86,7 @@ async def run(settings: Settings, report: Callable[[Report], None], clock: Clock
         # Every replica serves the webhook, so it has a manager that is independent of the election.
         webhook_manager = new_manager()
         webhook.register(webhook_manager, AdmissionReviews(client).decide, settings.webhook_port)
-        await stack.enter_async_context(in_background(webhook_manager.run()))
+        await stack.enter_async_context(in_background(webhook_manager.run(), "webhook"))
         await election.run(lambda: _lead(new_manager(), settings))
 
 

@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import (
-    AsyncIterator,
     Awaitable,
     Callable,
     Collection,
@@ -20,7 +19,7 @@ from collections.abc import (
     Iterable,
     Iterator,
 )
-from contextlib import AsyncExitStack, aclosing, asynccontextmanager
+from contextlib import AsyncExitStack, aclosing
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
@@ -37,6 +36,7 @@ from weaveipam.kube.informer import Informer, Key, Source
 from weaveipam.kube.objects import why_not_ready
 from weaveipam.kube.workqueue import LONGEST_RETRY_S, K, Result, WorkQueue, paced
 from weaveipam.system.clock import Backoff, Clock
+from weaveipam.system.tasks import cancel_and_wait, in_background, restarting, start_job
 
 RESTART_S = (1.0, 60.0)
 """The initial and the maximum delay before a failed controller is restarted, in seconds."""
@@ -92,7 +92,7 @@ class Manager:
     pools: PoolCache = field(init=False)
     controllers: dict[str, Controller] = field(init=False, default_factory=dict)
     """The running controllers, by name."""
-    failing_until: dict[str, float] = field(init=False, default_factory=dict)
+    failing_until: dict[str, float] = field(default_factory=dict)
     """For each failed controller, the time at which it counts as recovered unless it fails again."""
 
     def __post_init__(self) -> None:
@@ -139,7 +139,7 @@ class Manager:
                         await running.aclose()
                         if installed:
                             work = self._keep_running(name, partial(_with_result, setup, installed))
-                            await running.enter_async_context(in_background(work))
+                            await running.enter_async_context(in_background(work, name))
                     previous = installed
                     await self.clock.sleep(backoff.next_s())
 
@@ -158,21 +158,19 @@ class Manager:
         self._resigned.set()
 
     async def _keep_running(self, name: str, setup: Callable[[Controller], Awaitable[None]]) -> None:
-        backoff = Backoff(*RESTART_S)
+        async def run() -> None:
+            self.controllers[name] = Controller(name, self)
+            try:
+                await self.controllers[name].run(setup)
+            finally:
+                del self.controllers[name]
+
+        def failed(error: BaseException, delay_s: float) -> None:
+            self.log.failed(name, error)
+            self.failing_until[name] = self.clock.now() + delay_s + STABLE_S
+
         try:
-            while True:
-                self.controllers[name] = Controller(name, self)
-                try:
-                    await self.controllers[name].run(setup)
-                except Exception as error:  # noqa: BLE001 - the other controllers must keep running
-                    self.log.failed(name, error)
-                finally:
-                    del self.controllers[name]
-                if (task := asyncio.current_task()) and task.cancelling():
-                    raise asyncio.CancelledError  # a failing task group swallows the cancellation
-                wait_s = backoff.next_s()
-                self.failing_until[name] = self.clock.now() + wait_s + STABLE_S
-                await self.clock.sleep(wait_s)
+            await restarting(name, run, delays_s=RESTART_S, clock=self.clock, failed=failed)
         finally:
             self.failing_until.pop(name, None)
 
@@ -186,7 +184,7 @@ class Manager:
         """
         if key not in self._shared:
             cache = make()
-            self._shared[key] = cache, asyncio.ensure_future(cache.run())
+            self._shared[key] = cache, start_job("shared cache", cache.run())
         self._users[key] += 1
         stack.push_async_callback(self._release, key)
         return self._shared[key]
@@ -194,7 +192,7 @@ class Manager:
     async def _release(self, key: Hashable) -> None:
         self._users[key] -= 1
         if not self._users[key]:
-            await _cancel(self._shared.pop(key)[1])
+            await cancel_and_wait(self._shared.pop(key)[1])
 
 
 class Controller:
@@ -377,21 +375,6 @@ class Controller:
     def _fail(self, error: BaseException | None) -> None:
         if error is not None and not self._failure.done():
             self._failure.set_result(error)
-
-
-@asynccontextmanager
-async def in_background(work: Coroutine[Any, Any, None]) -> AsyncIterator[asyncio.Task[None]]:
-    """Runs a coroutine as a task, and cancels the task when the context exits."""
-    task = asyncio.ensure_future(work)
-    try:
-        yield task
-    finally:
-        await _cancel(task)
-
-
-async def _cancel(task: asyncio.Task[None]) -> None:
-    task.cancel()
-    await asyncio.wait([task])
 
 
 def _with_result(

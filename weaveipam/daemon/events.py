@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import heapq
 import re
+import sys
 import time
 from collections import defaultdict, deque
 from collections.abc import Callable, Mapping, Sequence
@@ -49,6 +50,7 @@ MESSAGE_TEMPLATES: Mapping[str, str] = MappingProxyType(
         "name-in-use": "Two daemons have the same name: {detail}.",
         "clone": "Another daemon runs on a copy of this disk: {detail}.",
         "foreign-cluster": "Daemons of another cluster send packets: {detail}.",
+        "task-failed": "The task '{task}' has failed because of a bug: {error}.",
         "key-restored": "The key is in Kubernetes again: {detail}.",
         "member-joined": "{peer} has joined the cluster.",
         "member-alive": "{peer} is reachable again.",
@@ -90,6 +92,8 @@ class RecentEvent:
     """The event's name, as it appears in the log."""
     text: str
     """The human-readable message."""
+    trace: str = ""
+    """The traceback of a bug."""
 
 
 class RecentEvents:
@@ -123,13 +127,15 @@ class RecentEvents:
         self._is_ready |= report.event == "ready"
         if report.event == "member-joined" and not self._is_ready:
             return
-        self._append(report.level, report.event, format_messages(report))
+        self._append(
+            report.level, report.event, format_messages(report), str(dict(report.fields).get("trace", ""))
+        )
 
     def add_decision(self, decided: DecisionsApplied) -> None:
         """Adds a `decided` event for each change. Controllers reread the pools when they see one."""
         self._append(Level.INFO, "decided", describe_decision(decided))
 
-    def _append(self, level: Level, event: str, texts: Sequence[str]) -> None:
+    def _append(self, level: Level, event: str, texts: Sequence[str], trace: str = "") -> None:
         if not texts:
             return
         now = self._clock()
@@ -137,7 +143,7 @@ class RecentEvents:
         for text in texts:
             # IDs are based on the time in milliseconds, so that they keep increasing after a restart.
             self.last_id = max(self.last_id + 1, int(now * 1000))
-            queue.append(RecentEvent(self.last_id, now, level, event, text))
+            queue.append(RecentEvent(self.last_id, now, level, event, text, sys.intern(trace)))
             if len(self._routine) + len(self._notable) > EVENTS_MAX:
                 max(self._routine, self._notable, key=len).popleft()
         self._arrived.set()

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
-from pathlib import Path
 
 from weaveipam.config.config import Config
 from weaveipam.errors import WeaveipamError
@@ -25,19 +23,14 @@ class SocketWatch:
     def __init__(self, config: Config) -> None:
         self._paths = (config.socket, config.cni_socket)
         self._interval_s = 1.0 if config.preset == "test" else SOCKETS_S
-        self._deleted: Path | None = None
 
-    async def run(self, stop: Callable[[], None]) -> None:
-        """Waits until a socket is missing, and then calls `stop`."""
-        while self._deleted is None:
+    async def run(self) -> None:
+        """Raises a WeaveipamError as soon as a socket is missing."""
+        while True:
             await asyncio.sleep(self._interval_s)
-            self._deleted = next((path for path in self._paths if not path.is_socket()), None)
-        stop()
-
-    def raise_if_deleted(self) -> None:
-        """Raises a WeaveipamError if `run` has stopped the daemon, so that the exit counts as a failure."""
-        if self._deleted is not None:
-            raise WeaveipamError(f"the daemon stopped because {self._deleted} was deleted. Start it again")
+            for path in self._paths:
+                if not path.is_socket():
+                    raise WeaveipamError(f"the daemon stopped because {path} was deleted. Start it again")
 
 
 async def feed_watchdog(notifier: Notifier) -> None:

@@ -18,8 +18,7 @@ import secrets
 import signal
 import sys
 import time
-import traceback
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from functools import partial
 from random import Random
@@ -77,14 +76,23 @@ from weaveipam.daemon.storage.idle_dates import repair_idle_dates
 from weaveipam.daemon.storage.lock import DaemonLock
 from weaveipam.daemon.storage.restored import renew_if_restored
 from weaveipam.daemon.storage.store import STORE_NAME, Opened, Store
-from weaveipam.daemon.tasks import Work, run_in_background, start_task
 from weaveipam.daemon.transport.advertise import AdvertisedEndpoint, choose_endpoint, keep_endpoint_current
 from weaveipam.daemon.transport.inbox import Inbox
 from weaveipam.daemon.transport.transport import Transport
-from weaveipam.errors import ConfigError, WeaveipamError
+from weaveipam.errors import ConfigError
 from weaveipam.kube.access import from_pod
 from weaveipam.system.event_loop import new_event_loop
 from weaveipam.system.notify import Notifier
+from weaveipam.system.tasks import (
+    Supervisor,
+    Work,
+    first_of,
+    keep_running,
+    start_essential,
+    stop_with,
+    supervising,
+    trace_of,
+)
 
 
 class WrongPoolsError(ConfigError):
@@ -136,6 +144,7 @@ class _Process(NamedTuple):
     stop_signal: asyncio.Event
     reload_signal: asyncio.Event
     notifier: Notifier
+    supervisor: Supervisor
     losses: LossLog
     key_file: KeyringFile | None
     keyring: KeyRing
@@ -164,26 +173,22 @@ class _Components(NamedTuple):
     inspector: Inspector
     claims: ClaimWorker
     guard: Guard
-    sockets: SocketWatch
 
 
 async def _run(config: Config, read: ReadConfig, lock: DaemonLock, reporter: Reporter) -> None:
     """Starts the daemon's components, runs them until shutdown, and closes them in reverse order."""
-    process = _prepare_process(config, reporter)
     async with contextlib.AsyncExitStack() as stack:
+        stack.callback(reporter.flush)
+        process = _prepare_process(config, reporter, stack.enter_context(supervising(reporter)))
         opened = await _open_store(stack, config, process.losses, reporter, process.stop_signal)
         if opened is None:
             return
         stored = _resolve_identity(opened, config, read, lock, reporter)
         components = await _create_components(stack, process, stored)
-        backend = await _start_backend(stack, process, components)
-        driver_task = await _serve(stack, process, components, backend)
-    reporter.flush()
-    _raise_driver_error(driver_task.exception(), reporter)
-    components.sockets.raise_if_deleted()
+        await _serve(stack, process, components, await _start_backend(stack, process, components))
 
 
-def _prepare_process(config: Config, reporter: Reporter) -> _Process:
+def _prepare_process(config: Config, reporter: Reporter, supervisor: Supervisor) -> _Process:
     """Installs the signal handlers, and reads the key ring."""
     key_file = None if config.keyring is None else KeyringFile(config.keyring)
     return _Process(
@@ -191,6 +196,7 @@ def _prepare_process(config: Config, reporter: Reporter) -> _Process:
         stop_signal=_signal_event(signal.SIGTERM, signal.SIGINT),
         reload_signal=_signal_event(signal.SIGHUP),
         notifier=Notifier(os.environ),
+        supervisor=supervisor,
         losses=LossLog(config.data_dir / STORE_NAME),
         key_file=key_file,
         keyring=UNSEALED if key_file is None else key_file.read(),
@@ -207,7 +213,7 @@ async def _create_components(
     if config.kubernetes and process.key_file is None:
         keys = SharedKeys(config, opened.records, reporter)
     inspector = Inspector(config.socket, on_kubernetes=bool(config.kubernetes))
-    claims, guard, sockets = ClaimWorker(), Guard(config.data_dir), SocketWatch(config)
+    claims, guard = ClaimWorker(), Guard(config.data_dir)
     inbox = Inbox()
     transport, advertised = await _open_transport(stack, config, inbox, reporter)
 
@@ -229,9 +235,7 @@ async def _create_components(
     editor = KeyringEditor(process.key_file, driver.ask)
     reloader = Reloader(config, stored.read, ask, editor, reporter)
     reloader.on_change = partial(_apply_reloaded_options, reporter, advertised)
-    return _Components(
-        driver, ask, transport, advertised, reloader, editor, keys, inspector, claims, guard, sockets
-    )
+    return _Components(driver, ask, transport, advertised, reloader, editor, keys, inspector, claims, guard)
 
 
 async def _start_backend(
@@ -259,54 +263,50 @@ def _finding_sources(
         kubernetes.findings,
         process.losses.problems,
         components.guard.problems,
+        process.supervisor.problems,
     ]
 
 
 def _background_tasks(process: _Process, components: _Components, backend: Backend) -> dict[str, Work]:
-    """Lists the tasks that run for as long as the driver does, by name."""
+    """Lists the tasks that run for as long as the driver does, by name. Each is restarted if it fails."""
+    advertised, transport, ask = components.advertised, components.transport, components.ask
     return {
-        "sockets": components.sockets.run(process.stop_signal.set),
-        "reload": _reload_on_signal(components.reloader, process.reload_signal),
-        "claims": components.claims.run(backend.ask),
-        "previous cluster": components.guard.run(components.ask),
-        "watchdog": feed_watchdog(process.notifier),
-        **backend.kubernetes.tasks(),
-        "addresses": keep_endpoint_current(
-            components.advertised, components.transport, components.driver.ask, process.reporter
-        ),
-        "inspector": components.inspector.run(components.ask, backend.findings.complete),
+        "reload": partial(_reload_on_signal, components.reloader, process.reload_signal),
+        "restored claims": partial(components.claims.run, backend.ask),
+        "previous cluster": partial(components.guard.run, ask),
+        "watchdog": partial(feed_watchdog, process.notifier),
+        **backend.kubernetes.tasks,
+        "endpoint": partial(keep_endpoint_current, advertised, transport, ask, process.reporter),
+        "inspector": partial(components.inspector.run, ask, backend.findings.complete),
     }
 
 
 async def _serve(
     stack: contextlib.AsyncExitStack, process: _Process, components: _Components, backend: Backend
-) -> asyncio.Task[None]:
-    """Serves clients and peers until the daemon stops. Returns the driver's task, which has ended."""
-    driver = components.driver
+) -> None:
+    """Serves clients and peers until a stop signal arrives, or the node has left its cluster."""
     cni = await open_listeners(stack, components.reloader, backend, components.editor, process.reporter)
-    _announce_start(process.notifier)
+    # Tell systemd that the daemon is ready before it has joined a cluster. Its peers may only be reachable
+    # through containers, and container runtimes start after this unit.
+    process.notifier.ready("not ready: calls wait until the daemon is part of a cluster")
     # Start the driver only after the sockets are open, because a daemon that cannot serve clients must
-    # not join a cluster or become ready.
-    driver_task = asyncio.get_running_loop().create_task(driver.run(), name="driver")
-    stack.push_async_callback(_stop_driver, driver, driver_task)
-    background = _background_tasks(process, components, backend)
-    await _run_until_stopped(driver_task, process.stop_signal, background, backend.kubernetes.hand_over)
-    _announce_stop(process.notifier, process.reporter)
-    cni.stop_accepting()
-    # Stop the driver before the sockets close, so that waiting clients get a response.
-    await _stop_driver(driver, driver_task)
-    return driver_task
+    # not join a cluster or become ready. It also stops before they close, so that clients get a response.
+    driver_task = start_essential("driver", components.driver.run())
+    driver_task.add_done_callback(lambda _: process.stop_signal.set())
+    stack.push_async_callback(_stop_driver, components.driver, driver_task)
+    stack.callback(cni.stop_accepting)
+    stack.callback(_announce_stop, process.notifier, process.reporter)
+    stop_with(stack, start_essential("sockets", SocketWatch(components.reloader.running).run()))
+    for name, work in _background_tasks(process, components, backend).items():
+        stop_with(stack, keep_running(name, work))
+    await process.stop_signal.wait()
+    if backend.kubernetes.election and not driver_task.done():
+        await backend.kubernetes.election.hand_over()
 
 
 def _log_start(me: Peer, advertised: AdvertisedEndpoint, keyring: KeyRing, reporter: Reporter) -> None:
     reporter(Report.info("starting", identity=str(me), endpoint=str(advertised.endpoint)))
     _warn_if_unencrypted(keyring, reporter)
-
-
-def _announce_start(notifier: Notifier) -> None:
-    # Tell systemd that the daemon is ready before it has joined a cluster. Its peers may only be reachable
-    # through containers, and container runtimes start after this unit.
-    notifier.ready("not ready: calls wait until the daemon is part of a cluster")
 
 
 def _announce_stop(notifier: Notifier, reporter: Reporter) -> None:
@@ -344,19 +344,20 @@ async def _open_store(
     with contextlib.suppress(ConfigError):  # without --name, a renamed host can keep the stored name
         config = replace(config, name=effective_name(config, opened.records, machine_hash()))
     check = LeftoverCheck(config, opened.records, from_pod(os.environ), reporter)
-    checking = asyncio.get_running_loop().create_task(check.before_serving(), name="leftover state")
-    await _run_until_stopped(checking, stop_signal, {})
-    if not checking.done():
-        checking.cancel()
-        await asyncio.wait((checking,))
+    reason = await first_of(check.before_serving(), _wait_for(stop_signal))
+    if reason is None:
         return None
-    if reason := checking.result():
+    if reason:
         opened.store.close()
         export_allocations(config, opened.records)
         _set_state_aside(config, reason, reporter)
         return await _open_store(stack, config, losses, reporter, stop_signal)
-    run_in_background(stack, check.while_serving(stop_signal.set), "leftover state")
+    stop_with(stack, keep_running("leftover state", partial(check.while_serving, stop_signal.set)))
     return opened
+
+
+async def _wait_for(event: asyncio.Event) -> None:
+    await event.wait()
 
 
 def _set_state_aside(config: Config, reason: str, reporter: Reporter) -> None:
@@ -404,24 +405,6 @@ def _signal_event(*signals: signal.Signals) -> asyncio.Event:
     return event
 
 
-async def _run_until_stopped(
-    main_task: asyncio.Task[Any],
-    stop_signal: asyncio.Event,
-    background: Mapping[str, Work],
-    before_stop: Callable[[], Awaitable[None]] | None = None,
-) -> None:
-    """Runs background tasks, given by name, until the main task ends or a stop signal arrives."""
-    tasks = [start_task(work, name) for name, work in background.items()]
-    stopping = asyncio.get_running_loop().create_task(stop_signal.wait(), name="signals")
-    try:
-        await asyncio.wait((main_task, stopping), return_when=asyncio.FIRST_COMPLETED)
-        if before_stop and not main_task.done():
-            await before_stop()
-    finally:
-        for task in (*tasks, stopping):
-            task.cancel()
-
-
 def _restore_node(
     me: Peer, settings: NodeSettings, keyring: KeyRing, records: Sequence[Record], now: float
 ) -> StateMachine:
@@ -448,19 +431,6 @@ async def _open_transport(
     return transport, await choose_endpoint(transport, config.advertise, config.join)
 
 
-def _raise_driver_error(error: BaseException | None, reporter: Reporter) -> None:
-    """
-    Raises the error that ended the driver, if any.
-
-    An unexpected exception is logged with its stack trace, and replaced by an error with a short message.
-    """
-    if isinstance(error, WeaveipamError):
-        raise error
-    if error is not None:
-        reporter(_error_report({"message": "the driver has failed", "exception": error}))
-        raise WeaveipamError("the daemon stopped because of a bug. See its log for the details")
-
-
 async def _stop_driver(driver: Driver, driver_task: asyncio.Task[None]) -> None:
     """Stops the driver, and waits until it has processed its queue."""
     driver.stop()
@@ -472,14 +442,9 @@ async def _reload_on_signal(reloader: Reloader, reload_signal: asyncio.Event) ->
     while True:
         await reload_signal.wait()
         reload_signal.clear()
-        try:
+        with contextlib.suppress(ConfigError):  # the reloader logs it
             if isinstance(await reloader.reload(), Refusal):
                 reload_signal.set()  # another reload is running: try again after it
-        except ConfigError:
-            pass  # the reloader has logged it
-        except Exception as error:  # noqa: BLE001 - the next signal must still be handled
-            context = {"message": "the configuration was not reloaded", "exception": error}
-            asyncio.get_running_loop().call_exception_handler(context)
 
 
 def _apply_reloaded_options(reporter: Reporter, advertised: AdvertisedEndpoint, running: Config) -> None:
@@ -535,5 +500,5 @@ def _dispatch(
 def _error_report(context: dict[str, Any]) -> Report:
     """Returns the log report for an uncaught error, given the context from asyncio's exception handler."""
     error = context.get("exception")
-    trace = "".join(traceback.format_exception(error)) if isinstance(error, BaseException) else ""
+    trace = trace_of(error) if isinstance(error, BaseException) else ""
     return Report.error("internal-error", detail=str(context.get("message")), error=repr(error), trace=trace)

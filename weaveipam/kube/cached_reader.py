@@ -18,6 +18,7 @@ from weaveipam.kube.client import ApiError, Client, ForbiddenError, Kind, Listin
 from weaveipam.kube.objects import only_identity
 from weaveipam.kube.watch import follow
 from weaveipam.system.clock import Clock
+from weaveipam.system.tasks import start_job
 
 FORBIDDEN_S = 600.0
 """Seconds after which a forbidden watch is tried again."""
@@ -75,7 +76,7 @@ class _Entry:
         self._clock = clock
         self._change_count = 0
         self._cached: tuple[object, object] = None, None
-        self.task = asyncio.ensure_future(self._follow(kind, namespace, fields))
+        self.task = start_job("cached read", self._follow(kind, namespace, fields))
 
     async def read(self, request: Callable[[], Awaitable[T]]) -> T:
         # A watch outlives its permission, so any denied request is taken as a sign that RBAC has changed.

@@ -27,7 +27,8 @@ def stop_event() -> asyncio.Event:
 
 async def until_stopped(work: Awaitable[object]) -> None:
     """Awaits `work`, and cancels it on SIGTERM or SIGINT. Pass this coroutine to `asyncio.run`."""
-    task = asyncio.ensure_future(work)
+    task = asyncio.current_task()
+    assert task is not None, "a coroutine runs in a task"
     on_stop(task.cancel)
     with suppress(asyncio.CancelledError):
-        await task
+        await work

@@ -11,7 +11,6 @@ from ring.address import Family
 from simulations.testbeds.waiting import async_wait_until
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.free_list import AddressRange
-from weaveipam.controller.manager import in_background
 from weaveipam.controller.services import patches, shortfalls, topics
 from weaveipam.controller.services.address_table import AddressTable, key_for
 from weaveipam.controller.services.assignment import ClusterState, ServicePlan, decide
@@ -22,6 +21,7 @@ from weaveipam.kube.client import Object
 from weaveipam.kube.service_status import ANNOTATION, RESERVED_BY_LINK, Announced, recorded, text_of
 from weaveipam.kube.workqueue import DONE, Result, WorkQueue
 from weaveipam.system.clock import Clock
+from weaveipam.system.tasks import in_background
 
 V4, V6, BOTH = ["IPv4"], ["IPv6"], ["IPv4", "IPv6"]
 REQUIRED = {"ipFamilies": BOTH, "ipFamilyPolicy": "RequireDualStack"}

@@ -31,6 +31,7 @@ from weaveipam.core.protocol.values import Assigned, Endpoint
 from weaveipam.daemon.check.findings import Findings
 from weaveipam.daemon.check.refusals import RefusalTracker
 from weaveipam.daemon.metrics import Metrics
+from weaveipam.system.tasks import FAILURES_MAX, Supervisor, record_failure, supervising
 
 pytestmark = [pytest.mark.slow, pytest.mark.computes]
 
@@ -151,6 +152,18 @@ def run_unallocated_pod(site: Site, holder: str = "") -> None:
     site.cluster.answer("a", ReportPodMismatches((), (UnallocatedPod("shop/web", "10.0.0.9", holder),)))
 
 
+def failing_task() -> Supervisor:
+    """A supervisor whose task has failed several times in a row."""
+
+    async def fail() -> Supervisor:
+        with supervising(lambda _: None) as supervisor:
+            for _ in range(FAILURES_MAX):
+                record_failure("election", KeyError("a bug"))
+        return supervisor
+
+    return asyncio.run(fail())
+
+
 FAULTS: dict[str, Callable[[Site], object]] = {
     "not-ready": lambda site: site.cluster.add("d", join="nowhere"),
     "no-answer": lambda site: stop(site, "c", "owner-away"),
@@ -165,6 +178,7 @@ FAULTS: dict[str, Callable[[Site], object]] = {
     "pod-unallocated": run_unallocated_pod,
     "unallocated-ip": run_unallocated_pod,
     "duplicate-ip": lambda site: run_unallocated_pod(site, "other"),
+    "task-failing": lambda site: setattr(site, "findings", Findings([failing_task().problems])),
     "object-unserved": lambda site: site.findings.controller.replace(
         [Problem("object-unserved", "")], 1e6, 1
     ),

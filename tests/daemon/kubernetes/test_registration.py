@@ -52,7 +52,7 @@ async def test_a_new_node_or_identity_is_recorded(
         uid = (await admin.create(NODES, {"metadata": {"name": name}}))["metadata"]["uid"]
         own = replace(access, certificate=None, key=None, token=token, namespace=NAMESPACE, _tls=None)
         async with Client(own) as daemon, asyncio.timeout(PATIENCE_S), asyncio.TaskGroup() as group:
-            task = group.create_task(Registration(daemon, ask).run("deleted" if is_node_new else uid))
+            task = group.create_task(Registration(daemon, ask, "deleted" if is_node_new else uid).run())
             await done.wait()
             task.cancel()
         stored = await admin.get(CONFIG_MAPS, NODE_BINDINGS, NAMESPACE)
@@ -86,7 +86,7 @@ async def test_a_large_cluster_registers_only_without_a_controller(
         uid = (await admin.create(NODES, {"metadata": {"name": me.name}}))["metadata"]["uid"]
         own = replace(access, certificate=None, key=None, token=token, namespace=NAMESPACE, _tls=None)
         async with Client(own) as daemon, asyncio.timeout(PATIENCE_S), asyncio.TaskGroup() as group:
-            task = group.create_task(Registration(daemon, ask, time_scale=0).run(""))
+            task = group.create_task(Registration(daemon, ask, "", time_scale=0).run())
             await done.wait()
             task.cancel()
         stored = await admin.get(CONFIG_MAPS, NODE_BINDINGS, NAMESPACE)

@@ -269,7 +269,7 @@ async def test_closing_sends_what_is_queued_and_leaves_nothing_behind(peer: sock
 
 
 async def test_the_death_of_the_receiver_is_loud(peer: socket.socket) -> None:
-    """If a bug ends the receiver, the daemon is told immediately instead of silently losing datagrams."""
+    """If a bug interrupts the receiver, the daemon is told at once instead of silently losing datagrams."""
     loop = asyncio.get_running_loop()
     told: asyncio.Future[str] = loop.create_future()
     loop.set_exception_handler(lambda _loop, context: told.set_result(context["message"]))
@@ -281,5 +281,5 @@ async def test_the_death_of_the_receiver_is_loud(peer: socket.socket) -> None:
     node.datagrams = await Datagrams.open(node.sock, buggy, node.counters)
     peer.sendto(b"x", node.address)
 
-    assert await asyncio.wait_for(told, PATIENCE_S) == "udp-receiver has failed"
+    assert await asyncio.wait_for(told, PATIENCE_S) == "UDP receiver failed"
     await node.datagrams.close()

@@ -15,10 +15,11 @@ from support.patience import PATIENCE_S
 from weaveipam.client.internal_client import InternalClient
 from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.log import Log
-from weaveipam.controller.manager import Manager, in_background
+from weaveipam.controller.manager import Manager
 from weaveipam.core.protocol.effects import Report
 from weaveipam.kube.client import Client
 from weaveipam.kube.informer import Informer, key_of
+from weaveipam.system.tasks import in_background
 
 NAMESPACE = "kube-system"
 

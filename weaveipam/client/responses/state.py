@@ -5,7 +5,7 @@ Each address is owned by one daemon, which is normally also the daemon that allo
 in use on another daemon is *foreign* there, and *lent* from its owner's point of view.
 """
 
-from typing import Annotated, Any, TypedDict
+from typing import Annotated, Any, NotRequired, TypedDict
 
 from weaveipam.client.responses.common import (
     DaemonState,
@@ -163,6 +163,8 @@ class Event(TypedDict):
     """The event's name in the log."""
     text: str
     """A human-readable description."""
+    trace: NotRequired[str]
+    """For `task-failed`, the traceback."""
 
 
 class Events(TypedDict):

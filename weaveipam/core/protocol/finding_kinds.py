@@ -35,6 +35,7 @@ _NAMES = {
     Kind("cluster", "critical", "WeaveipamAddressInUseTwice"): "in-use-twice",
     Kind("cluster", "critical", "WeaveipamConflict"): "foreign-unadopted foreign-cluster",
     Kind("cluster", "critical", "WeaveipamClusterProblem"): "pod-unallocated decisions-split",
+    Kind("cluster", "critical", "WeaveipamTaskFailing"): "task-failing",
     Kind("cluster", "critical"): "ring-unsound accounts-wrong",
     Kind("cluster", "warning"): """
         identity-left-over not-voting foreign pod-gone unreplicated restore-unfinished different-preset

@@ -34,6 +34,7 @@ from weaveipam.core.protocol.requests.network import NodeNetwork
 from weaveipam.daemon.check.cluster import ClusterChecks
 from weaveipam.daemon.check.network import inspect_local_host
 from weaveipam.daemon.check.refusals import RefusalTracker
+from weaveipam.system.tasks import record_failure
 
 P = TypeVar("P", bound=Problem)
 
@@ -81,7 +82,9 @@ class Findings:
     def complete(self, network: NodeNetwork) -> NodeNetwork:
         """Adds the findings of the local sources to those of the routes process."""
         known = {(it.kind, it.subject) for it in network.findings}
-        others = (it for source in self._sources for it in source() if (it.kind, it.subject) not in known)
+        others = (
+            it for source in self._sources for it in _read(source) if (it.kind, it.subject) not in known
+        )
         return replace(network, findings=self.unacknowledged((*network.findings, *others)))
 
     async def scan(self, *, cached: bool = False) -> Sequence[ClusterProblem]:
@@ -119,3 +122,12 @@ class Findings:
     def unacknowledged(self, problems: Iterable[P]) -> tuple[P, ...]:
         """Returns the problems that the option `acknowledged_findings` does not hide."""
         return tuple(it for it in problems if not is_acknowledged(self._acknowledged(), it.kind, it.subject))
+
+
+def _read(source: Callable[[], Iterable[Problem]]) -> list[Problem]:
+    """Returns the findings of a source, or none if it fails."""
+    try:
+        return [*source()]
+    except Exception as error:  # noqa: BLE001 - the other sources must still be heard
+        record_failure("findings", error)
+        return []

@@ -21,6 +21,7 @@ import json
 import secrets
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
+from functools import partial
 from itertools import chain, repeat
 from pathlib import Path
 from typing import Any
@@ -40,6 +41,7 @@ from weaveipam.core.protocol.requests.remote import AskMembers, GetReport, Membe
 from weaveipam.core.protocol.requests.status import GetMembers, MemberList
 from weaveipam.core.retry import Retry
 from weaveipam.daemon.check.probe_targets import Suspects, choose_targets, targets_of
+from weaveipam.system.tasks import restarting
 
 INTERVAL_S = 10.0
 """Seconds between polls for the cached findings, and so between the rounds of the path monitor."""
@@ -142,7 +144,9 @@ class Inspector:
         """Runs inspections until cancelled, and passes each result through `complete` to the node."""
         # Each depth has its own task. Otherwise two nodes that probe each other would block, each waiting for
         # the other's addresses.
-        await asyncio.gather(*(self._serve(ask, depth, complete) for depth in Depth))
+        async with asyncio.TaskGroup() as group:
+            for depth in Depth:
+                group.create_task(restarting("inspector", partial(self._serve, ask, depth, complete)))
 
     async def _serve(self, ask: Ask, depth: Depth, complete: Callable[[NodeNetwork], NodeNetwork]) -> None:
         """Runs the inspections of one depth. Each run satisfies all requests that were queued before it."""
@@ -152,7 +156,13 @@ class Inspector:
                 await due.wait()
             due.clear()
             inspections, self._queued[depth] = tuple(self._queued[depth]), []
-            await ask(ReportNetwork(complete(await self._inspect(ask, depth)), inspections))
+            try:
+                network = await self._inspect(ask, depth)
+            except Exception:
+                # The report also carries the daemon's own findings, including the one about this failure.
+                await ask(ReportNetwork(complete(NodeNetwork()), inspections))
+                raise
+            await ask(ReportNetwork(complete(network), inspections))
             if depth is Depth.LAST:
                 await asyncio.sleep(INTERVAL_S)
 

@@ -29,6 +29,7 @@ from weaveipam.daemon.http.operations import routes_of
 from weaveipam.daemon.http.replies import as_json, reply
 from weaveipam.daemon.kubernetes.services.announcement_table import AnnouncementTable, Summary
 from weaveipam.errors import RequestError, WeaveipamError
+from weaveipam.system.tasks import first_of
 
 PollAnnouncements: TypeAlias = Callable[[NodeProfile | None, str | None, float, str | None], Awaitable[bytes]]
 """
@@ -85,15 +86,8 @@ async def _get_announcements(request: web.Request, query: Fields) -> web.Respons
     """Long-polls the announcements. The poll ends when the daemon stops, so that it cannot delay the exit."""
     wait_s, links = query["wait"], query["links"]
     report = None if links is None else NodeProfile(links)
-    loop = asyncio.get_running_loop()
-    polling = loop.create_task(_reply(request, report, query["after"], wait_s, query["since"]))
-    stopping = loop.create_task(_refuse_when_stopping(request.app[EVENTS]))
-    try:
-        await asyncio.wait((polling, stopping), return_when=asyncio.FIRST_COMPLETED)
-        return polling.result() if polling.done() else stopping.result()
-    finally:
-        polling.cancel()
-        stopping.cancel()
+    polling = _reply(request, report, query["after"], wait_s, query["since"])
+    return await first_of(polling, _refuse_when_stopping(request.app[EVENTS]))
 
 
 async def _refuse_when_stopping(recent: RecentEvents) -> web.Response:

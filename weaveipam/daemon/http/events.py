@@ -41,10 +41,11 @@ async def _list_events(request: web.Request, query: Fields) -> web.Response:
 def event_document(event: RecentEvent) -> responses.Event:
     """Converts an event to JSON."""
     at = datetime.fromtimestamp(event.at, UTC)
-    return {
+    document: responses.Event = {
         "id": event.id,
         "at": f"{at:%Y-%m-%dT%H:%M:%SZ}",
         "level": event.level.name.lower(),
         "event": event.event,
         "text": event.text,
     }
+    return {**document, "trace": event.trace} if event.trace else document

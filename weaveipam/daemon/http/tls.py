@@ -20,8 +20,8 @@ from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.daemon.http.connections import Limits, LogSink
 from weaveipam.daemon.http.documents import problem
-from weaveipam.daemon.tasks import start_task
 from weaveipam.errors import ConfigError
+from weaveipam.system.tasks import keep_running, start_job
 
 ACCEPT_PAUSE_S = 0.1
 """Seconds to wait after `accept` fails, for example because there are too many open files."""
@@ -96,7 +96,7 @@ class TlsServer:
         self._handshakes: dict[asyncio.Task[None], socket.socket] = {}
         """The tasks and sockets of the handshakes in progress, oldest first."""
         listening.settimeout(0)
-        self._accepting = start_task(self._accept(listening), "https")
+        self._accepting = keep_running("HTTPS listener", lambda: self._accept(listening))
         self._accepting.add_done_callback(lambda _: listening.close())
 
     def close(self) -> None:
@@ -116,7 +116,7 @@ class TlsServer:
             except OSError:
                 await asyncio.sleep(ACCEPT_PAUSE_S)
                 continue
-            task = start_task(self._handshake(accepted), "handshake")
+            task = start_job("TLS handshake", self._handshake(accepted))
             self._handshakes[task] = accepted
             task.add_done_callback(lambda done: self._handshakes.pop(done).close())
 

@@ -78,6 +78,7 @@ class NodeWatch:
     async def run(self) -> None:
         """Watches the Node and applies its changes until cancelled."""
         informer, changed = self._informer, asyncio.Event()
+        self._labels, self._has_pod_cidrs = None, False  # a failed run may not have passed them on
         with informer.subscribed(lambda _: changed.set()):
             async with asyncio.TaskGroup() as group:
                 group.create_task(informer.run())
@@ -95,12 +96,13 @@ class NodeWatch:
         if (self.addresses, self.is_cordoned, self.calico) != state:
             self.addresses, self.is_cordoned, self.calico = state
             self.on_change()
-        previous_uid, self._uid = self._uid, node["metadata"]["uid"]
+        uid = node["metadata"]["uid"]
         # This is checked only once per process, because a recreated Node usually gets a new daemon pod.
-        if not previous_uid:
-            await self._join_if_new(self._uid)
-        elif previous_uid != self._uid:
-            await self._store(LATEST_UID_NAME, self._uid)
+        if not self._uid:
+            await self._join_if_new(uid)
+        elif self._uid != uid:
+            await self._store(LATEST_UID_NAME, uid)
+        self._uid = uid
         if (labels := node["metadata"]["labels"]) != self._labels:
             self._labels = labels
             await self._store(LABELS_NAME, json.dumps(labels, sort_keys=True))

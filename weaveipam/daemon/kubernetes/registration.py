@@ -47,22 +47,24 @@ class Registration:
     Args:
         client: The API client.
         ask: Sends a request to the daemon's node.
+        last_uid: The Node's UID at the previous start, or "" at the first.
         time_scale: The factor by which the waits in a large cluster are multiplied.
     """
 
-    def __init__(self, client: Client, ask: Ask, time_scale: float = 1.0) -> None:
+    def __init__(self, client: Client, ask: Ask, last_uid: str, time_scale: float = 1.0) -> None:
         self._client = client
         self._ask = ask
+        self._last_uid = last_uid
         self._time_scale = time_scale
 
-    async def run(self, last_uid: str) -> None:
-        """Runs until cancelled. `last_uid` is the Node's UID at the previous start, or "" at the first."""
+    async def run(self) -> None:
+        """Runs until cancelled."""
         poll, me = Retry(PAUSE_S, CHECK_S), None
         while True:
             if isinstance(node := await self._ask(GetFormationStatus()), FormationStatus) and node.peer != me:
                 me = node.peer
-                await self._register(me, last_uid)
-            last_uid = ""  # the previous registration covers only the identity with which the daemon started
+                await self._register(me, self._last_uid)
+            self._last_uid = ""  # that registration covers only the identity with which the daemon started
             await asyncio.sleep(poll.pause_s)
             poll.slow_down()
 

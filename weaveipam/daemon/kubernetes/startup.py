@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Awaitable, Callable, Collection, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import AsyncExitStack
 from functools import partial
 from typing import NamedTuple
@@ -34,10 +34,10 @@ from weaveipam.daemon.kubernetes.services.preview import preview
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.daemon.kubernetes.workloads import WorkloadReader
 from weaveipam.daemon.reload import Reloader
-from weaveipam.daemon.tasks import Work, run_in_background
 from weaveipam.daemon.transport.advertise import AdvertisedEndpoint
 from weaveipam.kube.access import from_pod
 from weaveipam.kube.client import Client
+from weaveipam.system.tasks import Work, keep_running, stop_with
 
 
 class KubernetesParts(NamedTuple):
@@ -53,16 +53,14 @@ class KubernetesParts(NamedTuple):
     election: ElectionDriver | None = None
     findings: Callable[[], Iterable[Problem]] = tuple
     """Returns the problems with this daemon's Node, for `weaveipam check`."""
-    tasks: Callable[[], dict[str, Work]] = dict
-    """Returns the tasks that change the node's state, by name. Run them only while the driver is running."""
+    tasks: Mapping[str, Work] = {}
+    """The tasks that change the node's state, by name. Run them only while the driver is running."""
     checks: ClusterChecks | None = None
     count_unannounced: Callable[[], int | None] = lambda: None
     """Returns the number of Service addresses that no node announces, or None if it is unknown."""
     note_revision: Callable[[], None] | None = None
     """The callback for `Driver.on_revision`."""
     preview: Callable[..., Awaitable[list[AnnouncementPreview]]] | None = None
-    hand_over: Callable[[], Awaitable[None]] | None = None
-    """Delays a requested exit while Service addresses move away."""
     find_pods: Callable[[str, Collection[str], float], Awaitable[list[str]]] | None = None
     workloads: WorkloadReader | None = None
 
@@ -107,7 +105,6 @@ async def start_kubernetes(
         return KubernetesParts(allocate=ask)
     client = await stack.enter_async_context(Client(from_pod(os.environ)))
     node = NodeWatch(client, config.name, config.data_dir, ask, report)
-    last_uid = stored_node_uid(config.data_dir)
     pods = PodCache(client, config.name, report)
     services = _create_election(client, config, ask, node, pods)
     bgp = Advertiser(client, config.name, services.wake)
@@ -116,10 +113,9 @@ async def start_kubernetes(
     checker = Checker(client, keys, ask, services.announcing, refreshes_fast=config.preset == "test")
     stack.callback(checker.close)
     ledger = LedgerWriter(client, config.name, ask)
-    run_in_background(stack, pods.follow(), "pods of kubernetes")
-    run_in_background(stack, services.follow(), "services of kubernetes")
-    run_in_background(stack, services.events.run(), "events of services")
-    run_in_background(stack, bgp.run(), "bgp")
+    watches = {"pod cache": pods.follow, "Services": services.follow, "BGP": bgp.run}
+    for name, work in watches.items():
+        stop_with(stack, keep_running(name, work))
 
     def findings() -> list[Problem]:
         problems = addresses_in_pools(node.addresses, advertised.endpoint.host, config.socket)
@@ -127,15 +123,14 @@ async def start_kubernetes(
             problems += host_port_conflicts(config.name, ports, services.held())
         return [*problems, *services.findings(), *bgp.health.findings]
 
-    def tasks() -> dict[str, Work]:
-        return {
-            **({"keys of kubernetes": keys.follow(client, ask)} if keys else {}),
-            "bootstrap": Bootstrap(client, config, ask, report, lambda: reloader.running.join).run(keys),
-            "registration": Registration(client, ask).run(last_uid),
-            "node": node.run(),
-            "service ledger": ledger.run(),
-            "node events": report_wait_reason(client, config.name, ask),
-        }
+    tasks: dict[str, Work] = {
+        **({"encryption keys": partial(keys.follow, client, ask)} if keys else {}),
+        "bootstrap": lambda: Bootstrap(client, config, ask, report, lambda: reloader.running.join).run(keys),
+        "registration": Registration(client, ask, stored_node_uid(config.data_dir)).run,
+        "Node watch": node.run,
+        "Service ledger": ledger.run,
+        "Node events": partial(report_wait_reason, client, config.name, ask),
+    }
 
     def note_revision() -> None:
         services.note_revision()
@@ -151,7 +146,6 @@ async def start_kubernetes(
         services.outages,
         note_revision,
         partial(preview, client, services.read_view),
-        services.hand_over,
         PodLocator(client).find,
         WorkloadReader(client),
     )

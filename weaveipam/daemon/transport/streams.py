@@ -22,6 +22,7 @@ from typing import TypeVar
 from weaveipam.core.protocol.effects import STREAM_BYTES_MAX
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.transport.flood_filter import FloodFilter, block_hosts
+from weaveipam.system.tasks import record_failure, start_job
 
 T = TypeVar("T")
 
@@ -152,7 +153,7 @@ class _Outgoing:
 
         An ended connection must not be offered packets, because they would be lost without being counted.
         """
-        self.task = asyncio.get_running_loop().create_task(self._run(), name=f"stream to {address}")
+        self.task = start_job("TCP sender", self._run())
 
     def offer(self, packet: bytes) -> None:
         """Queues a packet, and drops the oldest ones if the queue exceeds its limits."""
@@ -439,6 +440,8 @@ class Streams:
             self._counters["closed.slow"] += 1
         except (OSError, EOFError):
             pass  # the connection broke, and any partially received packet is lost
+        except Exception as error:  # noqa: BLE001  # asyncio started this task, and would not report it
+            record_failure("TCP receiver", error)
         finally:
             del self._incoming[source_id]
             writer.transport.abort()

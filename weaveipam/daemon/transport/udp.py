@@ -21,8 +21,8 @@ from asyncio_dgram.aio import DatagramServer
 
 from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX
 from weaveipam.core.protocol.values import Endpoint
-from weaveipam.daemon.tasks import start_task
 from weaveipam.daemon.transport.flood_filter import FloodFilter, block_hosts
+from weaveipam.system.tasks import keep_running, record_failure
 
 COUNTERS = (
     "packets.in.datagram",
@@ -99,8 +99,8 @@ class Datagrams:
         self._filter = FloodFilter(
             lambda hosts: block_hosts(stream.socket, hosts), asyncio.get_running_loop()
         )
-        self._receiver = start_task(self._receive(), "udp-receiver")
-        self._sender = start_task(self._transmit(), "udp-sender")
+        self._receiver = keep_running("UDP receiver", self._receive)
+        self._sender = keep_running("UDP sender", self._transmit)
 
     @classmethod
     async def open(
@@ -171,10 +171,10 @@ class Datagrams:
             except OSError as error:
                 self._count_error(error)
                 continue
-            except asyncio_dgram.TransportClosed:
-                if self._closing:
-                    return
-                raise
+            except asyncio_dgram.TransportClosed as error:
+                if not self._closing:  # only a new process gets a new socket
+                    record_failure("UDP receiver", error, is_fatal=True)
+                return
             assert isinstance(address, tuple)
             if not self._filter.admits(address[0]):
                 self._counters["dropped.datagram-flood"] += 1
@@ -188,8 +188,11 @@ class Datagrams:
 
     async def _transmit(self) -> None:
         while True:
-            await self._transmit_one(*await self._outbound.get())
-            self._outbound.task_done()
+            datagram = await self._outbound.get()
+            try:
+                await self._transmit_one(*datagram)
+            finally:
+                self._outbound.task_done()
 
     async def _transmit_one(self, packet: bytes, address: tuple[str, int]) -> None:
         """

@@ -26,6 +26,7 @@ from weaveipam.integrations.docker.reconciler import Reconciler
 from weaveipam.integrations.docker.releases import Releases
 from weaveipam.system.files import remove_stale_socket
 from weaveipam.system.log import PlainLog
+from weaveipam.system.tasks import start_essential, stop_with, supervising
 
 GRACE_S = 10.0
 """Seconds that calls in progress get to finish at shutdown."""
@@ -61,8 +62,10 @@ async def run(settings: DriverSettings, log: PlainLog, on_ready: Callable[[], No
 
     Raises:
         ConfigError: the plugin socket cannot be opened.
+        TaskFailedError: a background task has failed.
     """
     async with AsyncExitStack() as stack:
+        stack.enter_context(supervising(log))
         listener = stack.enter_context(_listen(settings.listen))
         client = await stack.enter_async_context(DriverClient(settings.daemon, retry_for=DAEMON_TIMEOUT_S))
         engine = Engine(settings.docker_socket, settings.docker_pidfile)
@@ -81,9 +84,10 @@ async def run(settings: DriverSettings, log: PlainLog, on_ready: Callable[[], No
         await web.SockSite(runner, listener).start()
         log(Report.info("docker-listening", socket=str(settings.listen)))
         on_ready()
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(releases.run())
-            tasks.create_task(reconciler.run())
+        # Containers wait for the releases, and this process has no other way to report a failing task.
+        stop_with(stack, start_essential("releases", releases.run()))
+        stop_with(stack, start_essential("reconciler", reconciler.run()))
+        await asyncio.Event().wait()
 
 
 def _listen(path: Path) -> socket.socket:

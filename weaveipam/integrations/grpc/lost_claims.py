@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-import traceback
 from collections.abc import AsyncGenerator, Callable, Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
@@ -100,8 +99,6 @@ class LostClaims:
                 await self._check_claims()
             except (PlanError, DaemonError) as error:
                 failure = str(error) if isinstance(error, PlanError) else error.detail
-            except Exception:  # noqa: BLE001 - log the traceback; the next check may succeed
-                failure = traceback.format_exc(limit=-2)
             if failure not in {"", previous_failure}:
                 report(Report.warning("grpc-claims-unchecked", detail=failure))
 

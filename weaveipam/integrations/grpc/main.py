@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
 import grpc
@@ -31,6 +32,7 @@ from weaveipam.integrations.grpc.tls import Credentials, TlsPort
 from weaveipam.integrations.grpc.watch import Watchers
 from weaveipam.integrations.nephio.planner import Planner
 from weaveipam.system.signals import stop_event
+from weaveipam.system.tasks import keep_running, start_essential, stop_with, supervising
 
 GRACE_S = 10.0
 """Seconds that calls in progress get to finish at shutdown."""
@@ -114,7 +116,7 @@ async def running(settings: ServerSettings, report: Callable[[Report], None]) ->
         monitoring_client = await stack.enter_async_context(aclosing(InternalClient(settings.daemon)))
         planner, expires = Planner(daemon), settings.expire_claims
         lost = LostClaims(planner, expires=expires)
-        _run_in_background(stack, lost.follow(report))
+        stop_with(stack, keep_running("lost claims", partial(lost.follow, report)))
         nokia = nephio.create_service(planner, lost, expires=expires)
         services = [
             ipam.create_service(daemon, Watchers(monitoring_client)),
@@ -130,7 +132,8 @@ async def running(settings: ServerSettings, report: Callable[[Report], None]) ->
             await servers.start(
                 services, lambda server: listen_tcp(server, port.endpoint, tls), credentials.authenticate
             )
-            _run_in_background(stack, credentials.follow(report))
+            # Without this task, a revoked token would stay valid.
+            stop_with(stack, start_essential("credentials", credentials.follow(report)))
             listeners.append(str(port.endpoint))
         if (plain := settings.insecure_nephio) is not None:
             namespaces = settings.nephio_namespaces
@@ -147,13 +150,9 @@ async def running(settings: ServerSettings, report: Callable[[Report], None]) ->
         yield
 
 
-def _run_in_background(stack: AsyncExitStack, work: Coroutine[None, None, None]) -> None:
-    """Runs a coroutine as a background task, which is cancelled when the stack is closed."""
-    stack.callback(asyncio.create_task(work).cancel)  # noqa: TID251 - the stack holds a reference
-
-
 async def run(settings: ServerSettings, report: Callable[[Report], None]) -> None:
-    """Serves until SIGTERM or SIGINT. Raises the same errors as `running`."""
+    """Serves until SIGTERM or SIGINT. Raises TaskFailedError, and the errors of `running`."""
     stopping = stop_event()
-    async with running(settings, report):
-        await stopping.wait()
+    with supervising(report):
+        async with running(settings, report):
+            await stopping.wait()

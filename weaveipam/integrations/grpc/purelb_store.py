@@ -15,10 +15,9 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import Coroutine, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TypeVar
 from weakref import WeakValueDictionary
 
 from ring.address import Family
@@ -26,8 +25,7 @@ from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.core.protocol.keys import SHARE_OF_LABEL, SHARING_LABEL
 from weaveipam.core.protocol.refusals import Reason
 from weaveipam.integrations.grpc.keys import Keys
-
-T = TypeVar("T")
+from weaveipam.system.tasks import run_to_completion
 
 MANAGED = {"weaveipam.io/managed-by": "grpc"}
 SHARES_POOL = "grpc-shares"
@@ -75,7 +73,7 @@ class ServiceStore:
                 released again if the daemons allow that.
         """
         async with self._lock("service", holder.keys.pool, holder.namespace, holder.name):
-            return await _run_to_completion(self._allocate(holder, requested, sharing_key))
+            return await run_to_completion(self._allocate(holder, requested, sharing_key))
 
     async def release(self, holder: PoolService, requested: Mapping[Family, str | None]) -> None:
         """
@@ -84,7 +82,7 @@ class ServiceStore:
         A value of None in `requested` matches any address of that family.
         """
         async with self._lock("service", holder.keys.pool, holder.namespace, holder.name):
-            await _run_to_completion(self._release(holder, requested))
+            await run_to_completion(self._release(holder, requested))
 
     async def addresses(self, holder: PoolService) -> dict[Family, str]:
         """Returns the Service's current address for each family. Raises `RefusedError`."""
@@ -191,13 +189,3 @@ async def _shared_key(keys: Keys, family: Family, address: str | None, sharing_k
     if holder is not None and holder.key.startswith(base_key):
         return holder.key
     return base_key if await keys.find(base_key) is None else f"{base_key}-{address}"
-
-
-async def _run_to_completion(work: Coroutine[object, object, T]) -> T:
-    """Runs a coroutine to completion even if the client cancels the call, so it is never left half done."""
-    task = asyncio.ensure_future(work)
-    try:
-        return await asyncio.shield(task)
-    except asyncio.CancelledError:
-        await asyncio.gather(asyncio.shield(task), return_exceptions=True)
-        raise

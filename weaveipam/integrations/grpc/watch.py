@@ -18,6 +18,7 @@ from weaveipam.client.documents import Document
 from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.client.internal_client import InternalClient
 from weaveipam.core.protocol.refusals import Reason
+from weaveipam.system.tasks import start_job
 
 QUEUED_EVENTS_MAX = 10_000
 """The most events that can be queued for one watcher. A watcher that falls further behind is dropped."""
@@ -100,7 +101,7 @@ class _Mirror:
         self.settled = asyncio.Event()
         """Set when the initial copy is complete, or has failed."""
         self.error: Exception | None = None
-        self.task = asyncio.create_task(self._run())  # noqa: TID251 - the last watcher cancels it
+        self.task = start_job("watch", self._run())
 
     async def _run(self) -> None:
         try:

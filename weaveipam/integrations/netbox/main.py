@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack
 
 from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.client.internal_client import InternalClient
@@ -30,6 +31,7 @@ from weaveipam.integrations.netbox.mirror import Mirror
 from weaveipam.integrations.netbox.problems import FAILED, publish, summarise_blocked
 from weaveipam.integrations.netbox.source import BlockSupplier, read_pools
 from weaveipam.system.log import PlainLog
+from weaveipam.system.tasks import start_essential, stop_with, supervising
 
 FAILURES = (ManagerError, DaemonError)
 """The exceptions that requests to NetBox and to the daemon can raise."""
@@ -90,14 +92,18 @@ class Synchronizer:
         }
 
     async def run(self) -> None:
-        """Runs until cancelled. Each part has its own task, so a long mirror backlog cannot delay sources."""
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._publish_periodically())
-            if self._config.source:
-                tasks.create_task(self._repeat("source", self._run_sources))
-                tasks.create_task(self._repeat("guard", self._run_guards))
-            if self._config.mirror:
-                tasks.create_task(self._repeat("mirror", self._run_mirror))
+        """
+        Runs until cancelled. Each part has its own task, so a long mirror backlog cannot delay sources.
+
+        Raises TaskFailedError if one of them fails, because the rounds handle all expected errors.
+        """
+        parts = {"source": self._run_sources, "guard": self._run_guards} if self._config.source else {}
+        parts |= {"mirror": self._run_mirror} if self._config.mirror else {}
+        async with AsyncExitStack() as stack:
+            stack.enter_context(supervising(self._log))
+            for part, work in parts.items():
+                stop_with(stack, start_essential(part, self._repeat(part, work)))
+            await self._publish_periodically()
 
     async def once(self) -> list[str]:
         """Runs one round, and returns its problems. Raises one of `FAILURES` if the daemon is not ready."""

@@ -28,7 +28,6 @@ from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.client.documents import OUTAGE_S
 from weaveipam.config.config import load
 from weaveipam.config.pools import parse_pool
-from weaveipam.controller.manager import in_background
 from weaveipam.controller.pools.config_state import ConfigState
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.findings import without_symptoms
@@ -74,6 +73,7 @@ from weaveipam.kube.service_status import (
     Announced,
     text_of,
 )
+from weaveipam.system.tasks import in_background
 
 pytestmark = pytest.mark.slow
 

@@ -16,7 +16,6 @@ from simulations.testbeds.hosts.announcing_cluster import create_service
 from simulations.testbeds.installation import apply, install
 from simulations.testbeds.waiting import async_wait_until
 from support.patience import PATIENCE_S
-from weaveipam.controller.manager import in_background
 from weaveipam.core.protocol.node_profile import Link, NodeProfile, encode_profile
 from weaveipam.core.protocol.requests import Request, Response
 from weaveipam.core.protocol.requests.settings import SetProfile
@@ -33,6 +32,7 @@ from weaveipam.daemon.kubernetes.services.snapshot import FILE_NAME, Snapshot, S
 from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import EVENTS, Client
 from weaveipam.kube.service_status import SERVICES, Announced
+from weaveipam.system.tasks import in_background
 
 RIGHTS = Path(__file__).parents[4] / "deploy" / "services" / "node-rights.yaml"
 
@@ -200,7 +200,7 @@ async def test_a_node_writes_an_event_when_it_takes_an_address(any_kubeconfig: P
         await create_service(admin, "routed", [Announced("198.51.100.1", "remote")], ["a"])
         async with Client(replace(access, certificate=None, key=None, token=token)) as client:
             loop = ElectionDriver(client, "a", tmp_path, Gossip(a=None).ask)
-            async with in_background(loop.follow()), in_background(loop.events.run()):
+            async with in_background(loop.follow()):
                 await async_wait_until(
                     lambda: report(kept), accept=lambda answer: len(json.loads(answer)["addresses"]) == 3
                 )
@@ -240,7 +240,7 @@ async def test_the_event_names_the_node_that_wins_a_contest(any_kubeconfig: Path
             await create_service(admin, name, [announced], ["b"])
         async with Client(replace(access, certificate=None, key=None, token=token)) as client:
             loop = ElectionDriver(client, "a", tmp_path, gossip.ask)
-            async with in_background(loop.follow()), in_background(loop.events.run()):
+            async with in_background(loop.follow()):
                 await async_wait_until(report, accept=lambda answer: last.address.encode() in answer)
                 await report(moved, contested)
                 await wait_for_event(f"node a announces {contested.address}")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from weaveipam.controller.manager import in_background
 from weaveipam.daemon.kubernetes.services.endpoints import (
     NAMES_MAX,
     RECENT_MAX,
@@ -16,6 +15,7 @@ from weaveipam.daemon.kubernetes.services.endpoints import (
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.kube.client import Object
 from weaveipam.kube.watch import Changes
+from weaveipam.system.tasks import in_background
 
 
 def checksum(*numbers: int, port: int = 80, is_ready: bool = True) -> int:

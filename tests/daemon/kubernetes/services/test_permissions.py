@@ -12,10 +12,10 @@ import pytest
 from simulations.testbeds.installation import apply, install
 from simulations.testbeds.waiting import async_wait_until
 from support.patience import PATIENCE_S
-from weaveipam.controller.manager import in_background
 from weaveipam.daemon.kubernetes.services.permissions import BINDING, BINDINGS, Permission, ServicePermissions
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import Client, Kind
+from weaveipam.system.tasks import in_background
 
 pytestmark = pytest.mark.slow
 

@@ -30,10 +30,10 @@ from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
 from weaveipam.daemon.kubernetes.check.scale_down import read_departing
 from weaveipam.daemon.kubernetes.services.outages import AnnouncementState
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
-from weaveipam.daemon.tasks import start_task
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import CONFIG_MAPS, NODES, ApiError, Client
 from weaveipam.kube.discovery import APPLIED_POOLS
+from weaveipam.system.tasks import start_job
 
 REPORTERS = 2
 """
@@ -112,7 +112,7 @@ class Checker(ClusterChecks):
         if not cached:
             return await self._scan()
         if time.monotonic() >= self._scanned_at + self._web_ui_s and self._is_idle("page"):
-            self._tasks["page"] = start_task(self._refresh(), "check for the page")
+            self._tasks["page"] = start_job("scan for the web UI", self._refresh())
         if time.monotonic() >= self._scanned_at + RECENT_S:
             await asyncio.wait([self._tasks["page"]], timeout=WAIT_S)
         if time.monotonic() >= self._scanned_at + RECENT_S and not self._is_idle("page"):
@@ -150,7 +150,7 @@ class Checker(ClusterChecks):
         reporter, or until its first scan has finished.
         """
         if self._is_idle("metrics"):
-            self._tasks["metrics"] = start_task(self._refresh_metrics(), "check for metrics")
+            self._tasks["metrics"] = start_job("scan for the metrics", self._refresh_metrics())
         return self._exported
 
     def _is_idle(self, name: str) -> bool:

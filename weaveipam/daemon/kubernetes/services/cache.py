@@ -148,8 +148,17 @@ class ServiceCache:
     async def follow(self) -> None:
         """Runs the watches whenever the daemon has permission for them, until cancelled."""
         self._watches = None
-        async with asyncio.TaskGroup() as self._group:
-            await self._permissions.run()
+        try:
+            async with asyncio.TaskGroup() as self._group:
+                await self._permissions.run()
+        except Exception:
+            self.interruptions[self] = "the daemon has failed to read the Services because of a bug"
+            self._changed()
+            raise
+
+    def repeat_changes(self, known: Iterable[str]) -> None:
+        """Makes the next `take_changes` include all Services, and those that the caller has as `known`."""
+        self._pending.update(known, filter(self._endpoints.is_listed, self._services or ()))
 
     async def _note_permission(self, permission: Permission) -> None:
         """Starts or stops the watches after an access review."""
@@ -194,6 +203,7 @@ class ServiceCache:
         self._pending.update(self._services or ())
         self._services, self._servers, self._is_disabled = None, None, True
         self._uids.clear()
+        self.interruptions.pop(self, None)
         self.unannounced.clear()
         self._changed()
 
@@ -269,6 +279,7 @@ class ServiceCache:
         # The other Services become pending when their endpoints have been listed.
         self._pending.update(filter(self._endpoints.is_listed, announced), removed)
         self._endpoints.update_wanted(announced, removed)
+        self._end_interruption(self)
         self._allowed.set()
 
     def _note_servers(self, changes: Changes) -> None:

@@ -12,13 +12,14 @@ import contextlib
 import math
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 
 from weaveipam.client.documents import OUTAGE_S
 from weaveipam.client.responses import CalicoDetection
 from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.fitness import Fault
-from weaveipam.core.protocol.node_profile import HANDOVER_S, NodeProfile
+from weaveipam.core.protocol.node_profile import HANDOVER_S, NodeProfile, decode_profile
 from weaveipam.core.protocol.requests import Ask, Response
 from weaveipam.core.protocol.requests.settings import SetProfile
 from weaveipam.core.protocol.requests.status import (
@@ -29,6 +30,8 @@ from weaveipam.core.protocol.requests.status import (
     MemberList,
     ServicePools,
 )
+from weaveipam.core.protocol.values import MemberState
+from weaveipam.daemon.kubernetes.services.announcement_table import AnnouncementTable, Summary
 from weaveipam.daemon.kubernetes.services.cache import ServiceCache
 from weaveipam.daemon.kubernetes.services.events import AnnouncingEvents
 from weaveipam.daemon.kubernetes.services.model import Advertising, AnnouncedService, ServedAddress
@@ -44,13 +47,20 @@ from weaveipam.daemon.kubernetes.services.snapshot import (
     read_snapshot,
     write_prerequisites,
 )
-from weaveipam.daemon.kubernetes.services.state_machine import ElectionStateMachine, Inputs, Outcome
+from weaveipam.daemon.kubernetes.services.state_machine import (
+    ElectionStateMachine,
+    Inputs,
+    Outcome,
+    paused_profile,
+)
 from weaveipam.kube.client import Client
+from weaveipam.system.tasks import Work, restarting
 
 PAUSE_FACTOR = 4
 """The pause after an election, as a multiple of the CPU time that it took. A new report ends the pause."""
-RESTART_S = 10.0
-"""Seconds before the Service watches are restarted after an unexpected exception."""
+FAILED = "the election on this node has failed because of a bug"
+SAME_BUG_S = 10.0
+"""Seconds within which gossip shows that the bug in this node's election has hit the other nodes too."""
 STORE_S = 5.0
 """Minimum seconds between two writes of the snapshot to disk."""
 
@@ -112,8 +122,17 @@ class ElectionDriver:
         self._addresses: dict[str, Sequence[AnnouncedService]] = {}
         """All Service addresses, accumulated from `Outcome.addresses`."""
         self._outages = OutageTimer()
-        self.events = AnnouncingEvents(client, name, self._state.results, self._services.metadata_of)
-        """Run it in a task of its own, so that its failure cannot stop the election."""
+        self._events = AnnouncingEvents(client, name, self._services.metadata_of)
+        self._name = name
+        self._last_table: AnnouncementTable | None = None
+        """The latest result that a step has produced."""
+        self._substitute: AnnouncementTable | None = None
+        """What is served from a failure of the election until its next step."""
+        self._failing_since = math.inf
+
+    @property
+    def _table(self) -> AnnouncementTable:
+        return self._substitute or self._state.table
 
     def has(self, address: str) -> bool:
         """Returns whether an address, in canonical form, belongs to a Service."""
@@ -149,7 +168,7 @@ class ElectionDriver:
     @property
     def why_outdated(self) -> str:
         """Why the results of `served` are unknown or may be outdated. Empty if they are current."""
-        return self._state.table.why
+        return FAILED if self._substitute else self._state.table.why
 
     async def addresses_of(self, service: str) -> list[str]:
         """Returns the addresses of a Service, which are none if weaveipam does not serve it."""
@@ -208,11 +227,11 @@ class ElectionDriver:
             self._due.set()
         reported_at = self._report[1]
         async with self._stepped:
-            await self._stepped.wait_for(lambda: self._inputs.reported_at >= reported_at)
+            await self._stepped.wait_for(lambda: self._substitute or self._inputs.reported_at >= reported_at)
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(wait_s):
-                    await self._stepped.wait_for(lambda: self._state.table.version != after)
-            return self._state.table.encode(since)
+                    await self._stepped.wait_for(lambda: self._table.version != after)
+            return self._table.encode(since)
 
     def _acknowledge(self, report: NodeProfile) -> bool:
         """Accepts a report without an election if no input has changed. Returns whether it has done so."""
@@ -240,11 +259,20 @@ class ElectionDriver:
                     await self._stepped.wait_for(is_done)
 
     async def follow(self) -> None:
-        """Watches the Services, runs the elections and stores the snapshots, until cancelled."""
+        """Runs until cancelled. The parts restart separately, so failover survives a bug in the others."""
+        parts: dict[str, Work] = {
+            "Service watches": self._services.follow,
+            "Service snapshots": self._store_snapshots,
+            "Service events": self._events.run,
+            "kube-proxy watch": partial(self._proxy.follow, lambda: bool(self._addresses), self._due.set),
+            "Service election": self._keep_electing,
+        }
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._watch_services())
-            group.create_task(self._store_snapshots())
-            group.create_task(self._proxy.follow(lambda: bool(self._addresses), self._due.set))
+            for name, work in parts.items():
+                group.create_task(restarting(name, work))
+
+    async def _keep_electing(self) -> None:
+        try:
             while True:
                 self._new_report.clear()
                 self._due.clear()
@@ -253,16 +281,43 @@ class ElectionDriver:
                 self._is_electing = False
                 await _wait(self._new_report, PAUSE_FACTOR * (time.process_time() - began_s))
                 await _wait(self._due, wake_at - time.monotonic())
+        except Exception:
+            self._start_over()
+            await self._step_down()
+            raise
 
-    async def _watch_services(self) -> None:
-        """Keeps the Service watches running. After a bug, failover continues with the last snapshot."""
-        while True:
-            try:
-                await self._services.follow()
-            except Exception as error:  # noqa: BLE001  # the exception is logged
-                message = "the daemon failed to read the Services, and tries again"
-                asyncio.get_running_loop().call_exception_handler({"message": message, "exception": error})
-            await asyncio.sleep(RESTART_S)
+    def _start_over(self) -> None:
+        """Discards the state that a failed step may have damaged, and continues as a new process would."""
+        state, inputs = self._state, self._inputs
+        if inputs.services is not None:
+            self._stored = dict(state.results.services)
+        self._services.repeat_changes(self._stored or ())
+        self._state = ElectionStateMachine(self._name, state.hosts, time.monotonic(), state.prerequisites)
+        self._inputs = Inputs(None, None, servers=inputs.servers, calico=inputs.calico)
+        self._outcome = Outcome(None, math.inf, advertising=self._outcome.advertising)
+        self._addresses = {}
+
+    async def _step_down(self) -> None:
+        """
+        Leaves this node's addresses to the other nodes until the election works again.
+
+        Without a result, `weaveipam routes` lets the addresses expire, as it does while the daemon is down.
+        If no other node can take over, because the same bug has hit all of them, the last result stays.
+        It is discarded once another node may have acted on a newer one.
+        """
+        self._failing_since = min(self._failing_since, time.monotonic())
+        listed = await self._ask(GetMembers())
+        members = listed.members if isinstance(listed, MemberList) else ()
+        others = (it for it in members if it.state is MemberState.ALIVE and it.peer.name != self._name)
+        has_successor = any((profile := decode_profile(it.profile)) and profile.is_running for it in others)
+        if has_successor and time.monotonic() > self._failing_since + SAME_BUG_S:
+            self._last_table = None
+        unknown = AnnouncementTable(Summary(self._name, known=False, why=FAILED))
+        async with self._stepped:
+            self._substitute = unknown if has_successor else self._last_table or unknown
+            self._stepped.notify_all()
+        for own in (it for it in members if it.is_self):
+            await self._ask(SetProfile(paused_profile(own.profile)))
 
     async def _store_snapshots(self) -> None:
         writer = SnapshotWriter(self._file)
@@ -287,9 +342,12 @@ class ElectionDriver:
         inputs, hosts, prerequisites = await self._read_inputs(), state.hosts, state.prerequisites
         async with self._stepped:
             outcome = await asyncio.to_thread(state.step, inputs, time.monotonic())
+            self._substitute, self._failing_since = None, math.inf
+            if state.table.is_known:
+                self._last_table = state.table
             self._publish(outcome)
             if inputs.report is not None:
-                self.events.update(inputs.report.local.held, outcome.addresses)
+                self._events.update(state.results, inputs.report.local.held, outcome.addresses)
             self._inputs, self._stored = inputs, None
             if outcome.profile is not None:
                 await self._ask(SetProfile(outcome.profile))

@@ -37,20 +37,12 @@ class AnnouncingEvents:
     Args:
         client: The API client. If it lacks permission to write events, they are dropped silently.
         node: The name of this node.
-        results: The election's results, which only `update` reads.
         metadata_of: Returns the name, namespace and UID of a Service, or None if they are unknown.
     """
 
-    def __init__(
-        self,
-        client: Client,
-        node: str,
-        results: ElectionResults,
-        metadata_of: Callable[[str], Object | None],
-    ) -> None:
+    def __init__(self, client: Client, node: str, metadata_of: Callable[[str], Object | None]) -> None:
         self._client = client
         self._node = node
-        self._results = results
         self._metadata_of = metadata_of
         self._held: frozenset[Address] | None = None
         """The addresses of the latest `update`, or None before the first one."""
@@ -62,7 +54,7 @@ class AnnouncingEvents:
         """The address and the Service of each event to write, oldest first."""
         self._is_queued = asyncio.Event()
 
-    def update(self, held: frozenset[Address], changed: Iterable[str]) -> None:
+    def update(self, results: ElectionResults, held: frozenset[Address], changed: Iterable[str]) -> None:
         """Takes the addresses that the host holds, and the addresses whose Services may have changed."""
         if self._held is None:
             self._inherited = set(map(str, held))
@@ -70,13 +62,13 @@ class AnnouncingEvents:
         self._held = held
         for address in sorted({*map(str, moved), *changed}):
             if parse_address(address) in held:
-                self._note_held(address)
+                self._note_held(address, results)
             else:
-                self._note_released(address)
+                self._note_released(address, results)
 
-    def _note_held(self, address: str) -> None:
-        node = self._results.contest_winner(address) or self._node
-        services = set(self._results.services_of(address))
+    def _note_held(self, address: str, results: ElectionResults) -> None:
+        node = results.contest_winner(address) or self._node
+        services = set(results.services_of(address))
         previous_node, known = self._announced.get(address, (node, set()))
         self._announced[address] = node, services
         if services and address in self._inherited:
@@ -87,12 +79,12 @@ class AnnouncingEvents:
             self._queue[address, service] = None
             self._is_queued.set()
 
-    def _note_released(self, address: str) -> None:
+    def _note_released(self, address: str, results: ElectionResults) -> None:
         """Forgets an address, unless the node that has won it still announces it."""
         self._inherited.discard(address)
         node, services = self._announced.pop(address, (self._node, set()))
-        if node != self._node and node == self._results.elected_holder(address):
-            self._announced[address] = node, services.intersection(self._results.services_of(address))
+        if node != self._node and node == results.elected_holder(address):
+            self._announced[address] = node, services.intersection(results.services_of(address))
 
     async def run(self) -> None:
         """Writes the queued events until cancelled."""

@@ -83,7 +83,7 @@ class ServicePermissions:
     async def run(self) -> None:
         """Repeats the access review until cancelled."""
         # The pause grows after each review, and is reset when the binding or the result changes.
-        pause_s, before = INITIAL_BACKOFF_S, None
+        pause_s, before, self._watch = INITIAL_BACKOFF_S, None, None
         with self._binding.subscribed(lambda _: self._changed.set()):
             async with asyncio.TaskGroup() as group:
                 while True:

@@ -18,7 +18,7 @@ the election, and returns this node's profile. Only a change to a node itself co
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from ipaddress import ip_address
 from typing import NamedTuple
 
@@ -444,13 +444,21 @@ class ElectionStateMachine:
         self.table.update(summary, changes)
 
 
+def paused_profile(published: bytes) -> bytes:
+    """Returns a published profile as if `weaveipam routes` had stopped, so that other nodes take over."""
+    return _edit_profile(published, lambda profile: profile._replace(is_running=False))
+
+
 def _interim_profile(published: bytes, *, is_ready: bool) -> bytes:
     """Returns the previous process's profile, marked as not ready if the new pod is not ready."""
+    return _edit_profile(published, lambda profile: profile._replace(is_ready=is_ready and profile.is_ready))
+
+
+def _edit_profile(published: bytes, edit: Callable[[NodeProfile], NodeProfile]) -> bytes:
     last = decode_profile(published)
-    if last is None or is_ready or not last.is_ready:
+    if last is None or edit(last) == last:
         return published
-    was_compressed = not published.startswith(b"{")
-    return encode_profile(last._replace(is_ready=False), CONTENT_BYTES_MAX, may_compress=was_compressed)
+    return encode_profile(edit(last), CONTENT_BYTES_MAX, may_compress=not published.startswith(b"{"))
 
 
 def _nodes_of(

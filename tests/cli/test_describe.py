@@ -8,6 +8,7 @@ import pty
 import subprocess
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -15,6 +16,7 @@ import weaveipam
 from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.processes import Daemon
 from support.lone_daemon import lone_daemon
+from support.tls_daemon import tls_daemon
 from weaveipam.daemon.http.describe.pools import LISTED_MAX
 from weaveipam.daemon.http.describe.report import ROWS_MAX
 
@@ -34,6 +36,11 @@ cooldown = 5
 name = "large"
 ranges = ["10.6.0.0/16"]
 manual = true
+
+[[pool]]
+name = "blue"
+network = "blue"
+ranges = ["10.5.0.64/28"]
 """
 
 
@@ -126,6 +133,89 @@ def test_names_that_match_several_things_or_none(daemon: Daemon) -> None:
     assert describe(daemon, "printer").endswith("key Printer\\u202e-2")
     assert "not-found: no pool is named larg3. Did you mean large?" in describe(daemon, "pool", "larg3")
     assert "expected NAME, or one of pool, service" in describe(daemon, "deployment", "web")
+
+
+def allocate(daemon: Daemon, key: str, *, release: bool = False, **fields: object) -> str:
+    """Allocates an address, optionally releases it again, and returns it."""
+    allocation = daemon.ask("POST", "/v1/allocations", {"key": key, "pool": "large", **fields})
+    if release:
+        daemon.ask("DELETE", f"/v1/allocations/{key}")
+    return str(allocation["addresses"][0]["address"])
+
+
+def test_a_name_is_found_only_as_its_own_kind(daemon: Daemon) -> None:
+    """Neither the history nor a key with a slash turns a user into one of another kind."""
+    allocate(daemon, "cni/net/5a/eth0", release=True, labels={"namespace": "s", "pod": "gone"})
+    allocate(daemon, "r1", release=True)
+    address = allocate(daemon, "shop/plain", address="10.6.200.1")
+
+    for words in ("service s/gone", "service gone", "claim r1", "pod shop/plain"):
+        assert "not-found" in describe(daemon, *words.split())
+    allocate(daemon, "cni/net/5b/eth0", address="10.6.200.2", labels={"namespace": "shop", "pod": "plain"})
+    text = describe(daemon, "pod", "shop/plain")
+    assert ("10.6.200.2" in text, address in text) == (True, False)
+
+
+def test_a_deleted_pod_is_found_in_all_namespaces(daemon: Daemon) -> None:
+    """The history finds a pod by its short name, and several such pods are listed."""
+    address = allocate(daemon, "cni/net/6a/eth0", release=True, labels={"namespace": "a", "pod": "job"})
+    assert describe(daemon, "job").startswith(f"Pod: a/job\nAddress: none in use\nEarlier: {address}, ")
+
+    allocate(daemon, "cni/net/6b/eth0", release=True, labels={"namespace": "b", "pod": "job"})
+    assert describe(daemon, "pod", "job").endswith("pod a/job\npod b/job")
+    assert describe(daemon, "po/job", "-n", "b").startswith("Pod: b/job\n")
+
+
+def test_exact_names_come_before_partial_ones(daemon: Daemon) -> None:
+    """A sticky name in use, and a released key, win over keys that only end with the name."""
+    allocate(daemon, "a/cache", address="10.6.201.1")
+    allocate(daemon, "cache", release=True)
+    assert describe(daemon, "key", "cache").startswith("Key: cache\nAddress: none in use\n")
+
+    allocate(daemon, "k1", address="10.6.201.2", name="cache", sticky=True)
+    assert "10.6.201.2 large key k1 n1 sticky" in describe(daemon, "cache")
+
+
+def test_an_address_in_several_networks(daemon: Daemon) -> None:
+    """Each line names its network, and each allocation of a key has its own expiry time."""
+    allocate(daemon, "before", release=True, pool="vms", address="10.5.0.70")
+    allocate(daemon, "twice", pool="vms", address="10.5.0.70", ttl=600)
+    text = describe(daemon, "10.5.0.70")
+    for line in ("Used by: nothing (network blue)", "Used by: twice (network default)"):
+        assert f"\n{line}\n" in text
+    assert "Earlier: key before (network default), until " in text
+
+    allocate(daemon, "twice", pool="blue", network="blue", address="10.5.0.71", ttl=900)
+    expiries = [line for line in describe(daemon, "twice").splitlines() if line.startswith("Expires: ")]
+    assert sorted(line.split()[-1] for line in expiries) == ["(10.5.0.70)", "(10.5.0.71)"]
+
+
+def test_other_ways_to_write_a_name(daemon: Daemon) -> None:
+    """An address has no namespace, KIND/NAME works unless it is a name, and a CIDR gets a note."""
+    assert describe(daemon, "-n", "shop", "10.5.0.7") == describe(daemon, "10.5.0.7")
+    assert describe(daemon, "pool/vms").startswith("Pool: vms\n")
+    allocate(daemon, "pool/blue", address="10.6.202.1")
+    assert describe(daemon, "pool/blue").startswith("Key: pool/blue\n")
+    assert "Note: This describes one address, not a range." in describe(daemon, "10.6.0.0/16")
+
+
+def test_history_knows_a_pod_and_its_service(daemon: Daemon) -> None:
+    """`history` finds an allocation with both labels by either name."""
+    address = allocate(daemon, "both", release=True, labels={"namespace": "s", "pod": "p", "service": "v"})
+
+    for name in ("s/p", "s/v"):
+        assert address in forks.run("--socket", daemon.socket, "history", name).stdout
+
+
+def test_a_scoped_token_can_describe(tmp_path: Path) -> None:
+    """With `--host`, a token for one pool reads the same descriptions as the local socket."""
+    with tls_daemon(tmp_path) as port:
+        (file := tmp_path / "token").write_text(port.token("ci", "b"))
+        remote = ("--host", f"https://{port.host}", "--ca-file", port.certificate, "--token-file", file)
+        address = allocate(port.daemon, "vm", release=True, pool="b")
+        for name in ("vm", address, "pool/a", "n1"):
+            ran = forks.run(*remote, "describe", name)
+            assert (ran.returncode, ran.stdout.split()) == (0, describe(port.daemon, name).split())
 
 
 def test_all_clients_get_the_same_document(daemon: Daemon) -> None:

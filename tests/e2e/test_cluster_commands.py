@@ -186,6 +186,8 @@ def test_every_daemon_is_checked(trio: Cluster) -> None:
     trio.daemons["a"].wait(lambda: [["a", "b"]] == reporters_of_absent_owners(), "reporting owner-away")
     # The removal claims that this host is gone, but it is not. When it returns, two pods have the address.
     run(trio, "a", "peer", "remove", "c")
+    assert "removed from the cluster" in run(trio, "a", "describe", "node", "c").stdout
+    assert "The history of c is missing" in run(trio, "a", "describe", address).stdout
     ask(trio, "a", "claim", "--key", "10.99.0.1", address)  # keys can look like addresses
     trio.daemons["c"].start()
     trio.daemons["c"].wait_ready()

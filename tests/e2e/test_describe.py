@@ -33,6 +33,7 @@ from support.client_kinds import (
     running_clients,
 )
 from support.machine_claims import DEPLOY
+from support.plugin_user import plugin_user
 from support.real_page import serving_ui
 from weaveipam.controller.leader_election import LeaderElection
 from weaveipam.controller.log import Log
@@ -296,7 +297,7 @@ async def check_outages(world: World, web: str) -> None:
     assert "Announced by: node-3" in await world.describe("service", f"{TENANT}/web", shows="cannot be read")
 
 
-async def test_pods(world: World) -> None:
+async def test_pods(world: World, own_api_server: ApiServer, tmp_path: Path) -> None:
     """A pod's description has its interfaces, or why it has no address, and the addresses that it had."""
     pods, admin, lot = world.clients["Pod"], world.rig.admin, Lot("blue", "10.100.1")
     await world.add_pool(lot.name, {"ranges": [lot.subnet], **pods.pool_settings(lot)})
@@ -330,3 +331,6 @@ async def test_pods(world: World) -> None:
     assert "Pods: 2, with 2 addresses" in await world.describe("node", "node-1")
     await world.add_service("any")
     assert f"pod {TENANT}/any\nservice {TENANT}/any" in await world.describe("any")
+
+    user = await asyncio.to_thread(plugin_user, own_api_server.kubeconfig, tmp_path, world.cluster.daemons)
+    assert lot.last in await asyncio.to_thread(user.run, f"kubectl weaveipam describe pod/fixed -n {TENANT}")

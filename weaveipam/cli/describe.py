@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 import sys
 import time
@@ -16,22 +17,14 @@ import click
 from weaveipam.cli.common import ask, common, output_format, require_daemon
 from weaveipam.cli.output import Row, Table, emit, printable
 from weaveipam.client import api
-from weaveipam.client.documents import SUBJECT_KINDS
+from weaveipam.client.documents import KIND_SPELLINGS, SUBJECT_KINDS
 from weaveipam.client.silent_members import short_time
 
 if TYPE_CHECKING:
     from weaveipam.client import responses
 
-_KINDS = {
-    **{spelling: kind for kind in SUBJECT_KINDS for spelling in (kind, f"{kind}s")},
-    "svc": "service",
-    "po": "pod",
-    "no": "node",
-    "member": "node",
-    "weavepool": "pool",
-    "ip": "address",
-}
-"""The kinds, by the words that users of kubectl try."""
+_ADDRESS = re.compile(r"\d+(\.\d+){3}|.*:")
+"""Matches the start of an IP address, which has no namespace."""
 POOL_COLUMNS = "address used_by node? announced_by? state? age"
 NODE_COLUMNS = "address used_by pool standby? state?"
 SERVICE_COLUMNS = "address pool standby? state age"
@@ -59,10 +52,17 @@ def describe(*, words: Sequence[str], namespace: str | None, in_full: bool) -> N
     namespaces are searched. If nothing has exactly that name, the names that contain it are listed.
     """
     *kinds, name = words
-    if kinds[1:] or not name or (kinds and kinds[0].lower() not in _KINDS):
+    if namespace and not kinds and name.rpartition("/")[0] in KIND_SPELLINGS:
+        *kinds, name = name.split("/")
+    if kinds[1:] or not name or (kinds and kinds[0].lower() not in KIND_SPELLINGS):
         raise click.UsageError(f"expected NAME, or one of {', '.join(SUBJECT_KINDS)} and then NAME")
-    kind = _KINDS[kinds[0].lower()] if kinds else None
-    if namespace and "/" not in name and kind in (None, "service", "pod", "claim"):
+    kind = KIND_SPELLINGS[kinds[0].lower()] if kinds else None
+    if (
+        namespace
+        and "/" not in name
+        and not _ADDRESS.match(name)
+        and kind in (None, "service", "pod", "claim")
+    ):
         name = f"{namespace}/{name}"
     require_daemon()
     document = ask(api.describe(name, kind, in_full=in_full))
@@ -97,7 +97,8 @@ def _print_description(document: responses.Description, subject: responses.Thing
         lines += [_announcement(use, len(uses)) for use in explained]
     for use in document["earlier"]:
         what = _users(use["users"]) if kind == "address" else use["address"]
-        lines.append(("Earlier", f"{what}, until {use['until']}"))
+        where = f" (network {use['network']})" if use["network"] else ""
+        lines.append(("Earlier", f"{what}{where}, until {use['until']}"))
     _print_lines(lines)
     if uses:
         print()

@@ -21,6 +21,16 @@ A failover or a restart takes less time.
 """
 SUBJECT_KINDS = ("pool", "service", "pod", "node", "address", "claim", "container", "key")
 """The kinds of things that `/v1/cluster/describe` describes."""
+KIND_SPELLINGS = {
+    **{spelling: kind for kind in SUBJECT_KINDS for spelling in (kind, f"{kind}s")},
+    "svc": "service",
+    "po": "pod",
+    "no": "node",
+    "member": "node",
+    "weavepool": "pool",
+    "ip": "address",
+}
+"""The `SUBJECT_KINDS`, by the words that users of kubectl try."""
 ALL_POOLS = "0"
 """The initial position in the feed of pool changes. Pass it as `after` to get every pool."""
 

@@ -62,6 +62,8 @@ class EarlierUse(TypedDict):
 
     address: str
     """The address or block."""
+    network: str | None
+    """The network, if the description covers several."""
     users: list[Thing]
     """What used the address. Of the Services that shared one, only the first is known."""
     since: Time | None

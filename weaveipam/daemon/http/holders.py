@@ -44,10 +44,18 @@ def user_in(allocation: responses.Allocation) -> User:
     return user_of(allocation["key"], allocation["labels"])
 
 
+def user_named(allocation: responses.Allocation, name: str, kinds: Collection[str]) -> User | None:
+    """Returns the allocation's key or user, if it has this name and is of one of these kinds."""
+    if "key" in kinds and allocation["key"] == name:
+        return User("key", name)
+    user = user_in(allocation)
+    return user if user.kind in kinds and is_named(user.name, name) else None
+
+
 def contains_text(allocation: responses.Allocation, text: str) -> bool:
-    """Returns whether text occurs in an allocation's key, user or addresses, ignoring case."""
+    """Returns whether text occurs in an allocation's key, user, sticky name or addresses, ignoring case."""
     names = [allocation["key"], user_in(allocation).name, allocation["labels"].get(CONTAINER_LABEL, "")]
-    names += [address["range"] for address in allocation["addresses"]]
+    names += [allocation["name"] or "", *(address["range"] for address in allocation["addresses"])]
     return any(text.casefold() in name.casefold() for name in names)
 
 
@@ -117,12 +125,7 @@ class Holders:
         queries = [GetAllocations(network=network, labels=(label,)) for label in wanted]
         if "key" in kinds:
             queries.append(GetAllocations(network=network, key=name))
-        return [
-            allocation
-            for allocation in await self._union(queries)
-            if allocation["key"] == name
-            or ((user := user_in(allocation)).kind in kinds and is_named(user.name, name))
-        ]
+        return [it for it in await self._union(queries) if user_named(it, name, kinds)]
 
     async def of_service(self, name: str) -> list[responses.Allocation]:
         """Returns the allocations of the Service `NAMESPACE/NAME`, including shared ones."""

@@ -197,7 +197,8 @@ _CLUSTER = {
             **{name: schema.FILTERS[name] for name in ("pool", "network", "namespace", "label")},
             "node": text("Return only this member's allocations."),
             "search": text(
-                "Return only allocations with this text in their key, address, pod, Service or container."
+                "Return only allocations with this text in their key, sticky name, address, pod, Service or "
+                "container."
             ),
             "range": schema.FILTERS["range"],
             **_MEMBERS,

@@ -56,6 +56,7 @@ export function addressTable({subject, addresses}) {
 export function earlierTable(earlier) {
   return filledTable(earlier, {
     Address: use => link("address", use.address),
+    Network: use => use.network,
     "Used by": usedBy,
     From: use => moment(use.since),
     To: use => moment(use.until),

@@ -27,6 +27,8 @@ DOCKER_PREFIX = "docker/"
 """The key prefix for Docker containers."""
 DOCKER_DYNAMIC = f"{DOCKER_PREFIX}auto"
 """The key prefix for containers without a static IP. The Docker driver searches the history for it."""
+ANY_NAMESPACE = "*/"
+"""The prefix with which `GetHistory.user` matches a pod, Service or claim in all namespaces."""
 
 
 class Ending(StrEnum):
@@ -111,18 +113,23 @@ def user_names(allocation: Allocation) -> set[str]:
     """
     Returns the names by which an allocation's user is known.
 
-    These are the key, the name from `user_of`, and the name and MAC address of a container.
+    These are the key, the name from `user_of`, a Service's name, and the name and MAC address of a container.
     """
     labels = dict(allocation.labels)
-    aliases = filter(None, map(labels.get, (CONTAINER_LABEL, MAC_LABEL)))
+    aliases = [*filter(None, map(labels.get, (CONTAINER_LABEL, MAC_LABEL)))]
+    if "namespace" in labels and "service" in labels:  # `user_of` prefers the pod if both are labelled
+        aliases.append(f"{labels['namespace']}/{labels['service']}")
     return {allocation.key, user_of(allocation.key, labels).name, *aliases}
 
 
 def search_terms(allocation: Allocation) -> set[str]:
     """Returns the values of `GetHistory.user` that match an allocation."""
+    terms, user = user_names(allocation), user_of(allocation.key, dict(allocation.labels))
     if allocation.key.startswith(f"{DOCKER_DYNAMIC}/"):
-        return {*user_names(allocation), DOCKER_DYNAMIC}
-    return user_names(allocation)
+        terms.add(DOCKER_DYNAMIC)
+    if user.kind in ("pod", "service", "claim"):
+        terms.add(ANY_NAMESPACE + user.name.rpartition("/")[2])
+    return terms
 
 
 def labels_after_repeat(

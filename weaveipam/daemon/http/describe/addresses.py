@@ -20,12 +20,11 @@ async def describe_address(report: Report, family: Family, address: int) -> None
     """Describes an address in every network that has it."""
     text, holders, election = format_address(family, address), report.holders, report.holders.election
     places = await _find_pools(report, family, address)
+    networks = [use.pool.network for use, _, _ in places]
     allocations = [
         allocation
-        for use, _, _ in places
-        for allocation in await holders.listing(
-            GetAllocations(network=use.pool.network, address=(family, address))
-        )
+        for network in networks
+        for allocation in await holders.listing(GetAllocations(network=network, address=(family, address)))
     ]
     served = await election.served([text]) if election else {}
     rows = await report.rows(allocations, served)
@@ -33,16 +32,23 @@ async def describe_address(report: Report, family: Family, address: int) -> None
     report.addresses = [row for row in rows if contains(row["address"] or "", (family, address))]
     role = await election.role_of(text) if election else ""
     for use, part, _ in places:
-        if all(row["pool"] != use.pool.name for row in report.addresses):
-            network = "" if use.pool.network == DEFAULT_NETWORK else f", in the network {use.pool.network}"
-            report.say("Pool", f"{use.pool.name}{network}")
-            report.say("Used by", "unknown" if holders.unanswered else "nothing")
-            has_role = role and use.pool.holds_services
-            report.say("Rule", _rule(use, part, address) or (f"It is {role}." if has_role else ""))
+        is_obvious = len(places) == 1 and use.pool.network == DEFAULT_NETWORK
+        where = "" if is_obvious else f" (network {use.pool.network})"
+        users = [
+            it["name"] for row in report.addresses if row["pool"] == use.pool.name for it in row["users"]
+        ]
+        if not users or len(places) > 1:
+            report.say("Pool", use.pool.name + where)
+            report.say(
+                "Used by", (report.join(users) or ("unknown" if holders.unanswered else "nothing")) + where
+            )
+        rule = _rule(use, part, address) or (f"It is {role}." if role and use.pool.holds_services else "")
+        if rule and not users:
+            report.say("Rule", rule + where)
     if not places and not report.addresses:
         report.say("Rule", f"No pool contains it. It is {role}." if role else "No pool contains it.")
     explain_outage(report)
-    await report.add_earlier(GetHistory(address=(family, address)))
+    await report.add_earlier(GetHistory(address=(family, address)), networks=networks)
     # The owner of an address is the one to notice that it is in use twice.
     await report.add_findings_of_nodes(text, *(owner.name for *_, owner in places if owner), audits=True)
 

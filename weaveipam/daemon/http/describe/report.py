@@ -21,13 +21,14 @@ from weaveipam.core.protocol.keys import IDLE_NAME_PREFIX, User, interface_of
 from weaveipam.core.protocol.requests.history import GetHistory, History
 from weaveipam.core.protocol.requests.network import Inspection
 from weaveipam.core.protocol.requests.remote import GetReport, MemberReport
-from weaveipam.core.protocol.requests.status import GetServicePools, ServicePools
+from weaveipam.core.protocol.requests.status import GetMembers, GetServicePools, MemberList, ServicePools
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, INTERFACE_LABEL, MANAGED_BY_SERVICES, Pool
 from weaveipam.core.protocol.wording import NAMED_MAX
 from weaveipam.daemon.http.check import FINDINGS
 from weaveipam.daemon.http.cluster_reports import check_cluster
 from weaveipam.daemon.http.documents import allocation_document, time_text
-from weaveipam.daemon.http.holders import Holders, user_in
+from weaveipam.daemon.http.history import find_gaps
+from weaveipam.daemon.http.holders import Holders, user_in, user_named
 from weaveipam.daemon.http.replies import NodeRefusalError, expect_response
 from weaveipam.daemon.kubernetes.services.model import ServedAddress
 from weaveipam.daemon.kubernetes.workloads import WorkloadReader
@@ -166,18 +167,28 @@ class Report:
             return row  # the daemon that has the allocation is not where the address is used
         return {**row, "nodes": [allocation["node"]], "node_count": 1}
 
-    async def add_earlier(self, query: GetHistory) -> None:
-        """Adds the allocations that have ended."""
-        ended = [
+    async def read_ended(self, query: GetHistory) -> list[tuple[int, responses.Allocation]]:
+        """Returns the end times and allocations in the history, and notes whose history is lost."""
+        replies = await self.holders.ask(query)
+        gaps = find_gaps(query, replies, await expect_response(self.ask, GetMembers(), MemberList))
+        self.missing += [gap["detail"] for gap in gaps if gap["reason"] == "departed"]
+        return [
             (entry.until, allocation_document(entry.allocation))
-            for member in (await self.holders.ask(query)).responses
+            for member in replies.responses
             if isinstance(member.response, History)
             for entry in member.response.entries
             if entry.until is not None
         ]
+
+    async def add_earlier(self, query: GetHistory, kind: str = "", networks: Iterable[str] = ()) -> None:
+        """Adds the ended allocations of a user of some `kind`, or of an address in some `networks`."""
+        ended = await self.read_ended(query)
+        ended = [pair for pair in ended if not query.user or user_named(pair[1], query.user, [kind])]
+        has_several = len({*networks, *(allocation["network"] for _, allocation in ended)}) > 1
         self.earlier += [
             {
                 "address": address["range"],
+                "network": allocation["network"] if has_several else None,
                 "users": [_subject(user_in(allocation))],
                 "since": allocation["since"],
                 "until": time_text(until),

@@ -5,17 +5,19 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection
 from functools import partial
+from typing import TypeAlias
 
 from aiohttp import web
 
 from ring.address import format_address
 from weaveipam.client import responses
-from weaveipam.client.documents import SUBJECT_KINDS
+from weaveipam.client.documents import KIND_SPELLINGS, SUBJECT_KINDS
 from weaveipam.client.silent_members import names_of
 from weaveipam.core.protocol.keys import User
 from weaveipam.core.protocol.name_pools import is_automatic_name
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import GetAllocations
+from weaveipam.core.protocol.requests.history import ANY_NAMESPACE, GetHistory
 from weaveipam.core.protocol.requests.pools import GetNetworks, GetPools, Networks, PoolList
 from weaveipam.core.protocol.requests.status import GetMembers, MemberList, MemberView
 from weaveipam.core.protocol.wording import did_you_mean
@@ -27,13 +29,16 @@ from weaveipam.daemon.http.describe.pools import describe_pool
 from weaveipam.daemon.http.describe.report import Report
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.history import parse_logged_address
-from weaveipam.daemon.http.holders import USER_KINDS, Holders, contains_text, is_named, user_in
+from weaveipam.daemon.http.holders import USER_KINDS, Holders, contains_text, is_named, user_in, user_named
 from weaveipam.daemon.http.member_queries import MemberQueries
 from weaveipam.daemon.http.operations import routes_of
 from weaveipam.daemon.http.replies import NodeRefusalError, as_json, expect_response
 from weaveipam.errors import RequestError
 
+_Found: TypeAlias = dict[User, list[responses.Allocation]]
+"""The things that match a name, each with its allocations if the search has read them."""
 _WORKLOADS = ("service", "pod")
+_NOT_A_RANGE = "This describes one address, not a range. For a pool, run `weaveipam describe pool NAME`."
 
 
 def routes(ask: Ask) -> list[web.RouteDef]:
@@ -46,27 +51,37 @@ async def _describe(members: MemberQueries, request: web.Request, params: Fields
     schema.lookup_request(name, None)  # rejects a name that is too long
     holders = Holders(members, request.app, params["wait"])
     report = Report(request.app, holders, is_full=params["all"], is_cached=params["cached"])
-    if kind in (None, "address") and (address := parse_logged_address(name)):
+    return as_json(await _describe_text(report, name, kind))
+
+
+async def _describe_text(report: Report, text: str, kind: str | None) -> responses.Description:
+    """Describes an address, or else what has the text as its name."""
+    if kind in (None, "address") and (address := parse_logged_address(text)):
         await describe_address(report, *address)
-        return as_json(report.document(User("address", format_address(*address))))
+        if "/" in text and all(row["address"] != text for row in report.addresses):
+            report.say("Note", _NOT_A_RANGE)
+        return report.document(User("address", format_address(*address)))
     if kind == "address":
-        raise RequestError(f"{name} is not an IP address")
-    return as_json(await _describe_name(report, name, [kind] if kind else SUBJECT_KINDS))
+        raise RequestError(f"{text} is not an IP address")
+    return await _describe_name(report, text, [kind] if kind else SUBJECT_KINDS)
 
 
 async def _describe_name(report: Report, name: str, kinds: Collection[str]) -> responses.Description:
     """Describes the only thing with a name, or lists the matches. Raises NodeRefusalError without any."""
-    found: dict[User, list[responses.Allocation]]
+    found: _Found
     if len(kinds) == 1 and min(kinds) in _WORKLOADS and "/" in name:
         found, known = {User(min(kinds), name): []}, []  # this needs no search
     else:
-        known = await _pools_and_nodes(report, kinds)
+        known = await _pools_and_nodes(report, name, kinds)
         found = {it: [] for it in known if it.name == name} | await _find_users(report, name, kinds)
     if not found:
         similar = await _find_similar(report, name, kinds, known)
-        found = {it: allocations for it, allocations in similar.items() if is_named(it.name, name)}
-        if not found and (former := await _find_former_user(report, name, kinds)):
-            return report.document(former)
+        found = await _find_closest(report, name, kinds, similar)
+        # kubectl's KIND/NAME comes last, because keys and namespaces can look like it.
+        prefix, _, rest = name.partition("/")
+        if not found and rest and len(kinds) > 1 and prefix in KIND_SPELLINGS:
+            report.missing.clear()  # those notes were about the search for the whole text
+            return await _describe_text(report, rest, KIND_SPELLINGS[prefix])
         if not found and similar:
             return report.document(None, sorted(similar))
     if len(found) > 1:
@@ -90,31 +105,33 @@ async def _describe_subject(report: Report, subject: User, allocations: list[res
                 return True
             return False
         case "node":
-            if member := (await _read_members(report)).get(subject.name):
+            if member := (await _read_members(report))[subject.name]:
                 await describe_node(report, member)
-            return member is not None
-    return await users.describe_other(report, subject.name, allocations)
+            else:
+                report.say("State", "removed from the cluster")
+            return True
+    return await users.describe_other(report, subject, allocations)
 
 
-async def _read_members(report: Report) -> dict[str, MemberView]:
-    """Returns the latest identity of each member, by name."""
+async def _read_members(report: Report) -> dict[str, MemberView | None]:
+    """Returns the latest identity of each member by name, or None if the member was removed."""
     listed = await expect_response(report.ask, GetMembers(), MemberList)
-    return {member.peer.name: member for member in listed.members if not member.removed}
+    removed = dict.fromkeys(removal.peer.name for removal in listed.removed)
+    return removed | {member.peer.name: member for member in listed.members if not member.removed}
 
 
-async def _pools_and_nodes(report: Report, kinds: Collection[str]) -> list[User]:
+async def _pools_and_nodes(report: Report, wanted: str, kinds: Collection[str]) -> list[User]:
     known = []
     if "pool" in kinds:
         networks = (await expect_response(report.ask, GetNetworks(), Networks)).networks
         known += [User("pool", name) for it in networks for name in it.pools if not is_automatic_name(name)]
     if "node" in kinds:
-        known += [User("node", name) for name in await _read_members(report)]
+        members = await _read_members(report)
+        known += [User("node", name) for name, member in members.items() if member or name == wanted]
     return known
 
 
-async def _find_users(
-    report: Report, name: str, kinds: Collection[str]
-) -> dict[User, list[responses.Allocation]]:
+async def _find_users(report: Report, name: str, kinds: Collection[str]) -> _Found:
     """Returns the users with a name, which can lack its namespace, and their allocations."""
     searches = (
         report.read_kubernetes(lambda reader, kind=kind: reader.search(kind, name))  # type: ignore[misc] # a default
@@ -122,21 +139,19 @@ async def _find_users(
         if kind in kinds
     )
     allocations, listed = await asyncio.gather(report.holders.named(name, kinds), asyncio.gather(*searches))
-    found: dict[User, list[responses.Allocation]] = {it: [] for part in listed for it in part or ()}
+    found: _Found = {it: [] for part in listed for it in part or ()}
     if "service" in kinds and (election := report.holders.election) and await election.addresses_of(name):
         found[User("service", name)] = []
     for allocation in allocations:
-        user = User("key", name) if allocation["key"] == name else user_in(allocation)
-        found.setdefault(user, []).append(allocation)
+        if user := user_named(allocation, name, kinds):
+            found.setdefault(user, []).append(allocation)
     return found
 
 
-async def _find_similar(
-    report: Report, text: str, kinds: Collection[str], known: Collection[User]
-) -> dict[User, list[responses.Allocation]]:
+async def _find_similar(report: Report, text: str, kinds: Collection[str], known: Collection[User]) -> _Found:
     """Returns the things whose names, keys or addresses contain a text. It reads all allocations."""
     holders = report.holders
-    found: dict[User, list[responses.Allocation]] = {}
+    found: _Found = {}
     if "service" in kinds and holders.election:
         services = {name for it in (await holders.election.served()).values() for name in it.services}
         known = [*known, *(User("service", name) for name in services)]
@@ -149,12 +164,16 @@ async def _find_similar(
     return {it: [] for it in known if text.casefold() in it.name.casefold()} | found
 
 
-async def _find_former_user(report: Report, name: str, kinds: Collection[str]) -> User | None:
-    """Describes a user that only the history knows, and returns it."""
-    if set(USER_KINDS).isdisjoint(kinds) or not await users.describe_other(report, name, []):
-        return None
-    user = User(**report.earlier[0]["users"][0])
-    return user if user.name == name else User("key", name)
+async def _find_closest(report: Report, name: str, kinds: Collection[str], similar: _Found) -> _Found:
+    """Returns the users of a sticky name, else the current and former users, else keys that end with it."""
+    sticky = {user: held for user, held in similar.items() if any(it["name"] == name for it in held)}
+    named = {user: held for user, held in similar.items() if is_named(user.name, name)}
+    if sticky or set(USER_KINDS).isdisjoint(kinds):
+        return sticky
+    terms = [name] if "/" in name else [name, ANY_NAMESPACE + name]
+    ended = [it for term in terms for _, it in await report.read_ended(GetHistory(term))]
+    former: _Found = {user: [] for it in ended if (user := user_named(it, name, kinds))}
+    return former | {user: held for user, held in named.items() if user.kind != "key"} or named
 
 
 def _not_found(report: Report, name: str, kinds: Collection[str], known: Collection[User]) -> str:
@@ -162,4 +181,4 @@ def _not_found(report: Report, name: str, kinds: Collection[str], known: Collect
     detail = f"{what} named {name}.{did_you_mean(name, (it.name for it in known))}"
     if unanswered := report.holders.unanswered:
         detail += f" It may be unknown only because there is no response from {names_of(unanswered)}."
-    return " ".join((detail, *report.missing))
+    return " ".join((detail, *dict.fromkeys(report.missing)))

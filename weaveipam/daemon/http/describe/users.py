@@ -6,7 +6,7 @@ from ring.address import format_address
 from ring.ring import Peer
 from weaveipam.client import responses
 from weaveipam.client.silent_members import short_time
-from weaveipam.core.protocol.keys import idle_name_key
+from weaveipam.core.protocol.keys import User, idle_name_key
 from weaveipam.core.protocol.requests.allocation import GetAllocations
 from weaveipam.core.protocol.requests.history import GetHistory
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
@@ -31,7 +31,7 @@ async def describe_service(report: Report, name: str) -> bool:
         allocations = await holders.at(service.addresses or served)
     report.addresses = await report.rows(allocations, served)
     if not report.addresses:
-        return await _describe_without_address(report, name, service)
+        return await _describe_without_address(report, User("service", name), service)
     sharers = {user["name"]: None for row in report.addresses for user in row["users"]}
     report.say("Shared with", report.join([other for other in sharers if other != name]))
     explain_outage(report)
@@ -61,7 +61,7 @@ async def describe_pod(report: Report, name: str) -> bool:
     holders = report.holders
     pod = await report.read_kubernetes(lambda reader: reader.read_pod(name))
     if pod is None:
-        allocations = await holders.listing(GetAllocations(key=name))
+        allocations = await holders.named(name, ["pod"])
     else:
         allocations = await _allocations_of_pod(report, name, pod)
     if not allocations:
@@ -69,7 +69,7 @@ async def describe_pod(report: Report, name: str) -> bool:
     report.addresses = await report.rows(allocations)
     await _note_assignments(report, name, pod)
     if all(row["state"] == "kept" for row in report.addresses):
-        return await _describe_without_address(report, name, pod) or bool(report.addresses)
+        return await _describe_without_address(report, User("pod", name), pod) or bool(report.addresses)
     if pod and pod.fix:  # one of its networks has failed
         _explain(report, pod)
     await report.add_findings_of_nodes(name, audits=True)
@@ -78,8 +78,10 @@ async def describe_pod(report: Report, name: str) -> bool:
 
 async def _allocations_of_pod(report: Report, name: str, pod: Workload) -> list[responses.Allocation]:
     """Returns a pod's allocations, including those that the pods of a virtual machine share."""
+    namespace, _, short_name = name.partition("/")
+    query = GetAllocations(labels=(("pod", short_name), ("namespace", namespace)))
     try:
-        own = await report.holders.listing(GetAllocations(key=name), [Peer(pod.node, 0)]) if pod.node else []
+        own = await report.holders.listing(query, [Peer(pod.node, 0)]) if pod.node else []
     except NodeRefusalError:
         own = []  # the node has no daemon
     known = {address["address"] for allocation in own for address in allocation["addresses"]}
@@ -101,19 +103,21 @@ async def _note_assignments(report: Report, name: str, pod: Workload | None) -> 
         row["assignment"] = ", ".join(filter(None, kinds)) or ("dynamic" if pod else "")
 
 
-async def describe_other(report: Report, name: str, allocations: list[responses.Allocation]) -> bool:
+async def describe_other(report: Report, user: User, allocations: list[responses.Allocation]) -> bool:
     """Describes a claim, container or key, given its allocations."""
     report.addresses = await report.rows(allocations)
     if not allocations:
-        return await _describe_without_address(report, name, None)
-    report.say("Expires", allocations[0]["expires_at"] or "")
-    await report.add_findings_of_nodes(name, audits=True)
+        return await _describe_without_address(report, user, None)
+    for allocation in allocations:
+        address = f" ({allocation['addresses'][0]['range']})" if len(allocations) > 1 else ""
+        report.say("Expires", allocation["expires_at"] + address if allocation["expires_at"] else "")
+    await report.add_findings_of_nodes(user.name, audits=True)
     return True
 
 
-async def _describe_without_address(report: Report, name: str, workload: Workload | None) -> bool:
+async def _describe_without_address(report: Report, user: User, workload: Workload | None) -> bool:
     """Says why a user has no address of ours, and which it had before."""
-    await report.add_earlier(GetHistory(name))
+    await report.add_earlier(GetHistory(user.name), user.kind)
     if workload is None:
         if report.earlier:
             report.say("Address", "none in use")

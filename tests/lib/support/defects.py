@@ -241,7 +241,7 @@ DEFECTS = (
         "pods-wait-for-electors",
         "A daemon that has replaced an earlier identity keeps pods waiting for the electors.",
         Mutation(
-            Recall.must_wait,
+            Recall._needs_records,
             "request.durable and is_plain and self.is_pending()",
             "is_plain and self._receipts.has_recalled and not request.durable",
         ),
@@ -252,7 +252,9 @@ DEFECTS = (
     defect(
         "durable-keys-wait-after-recall",
         "A daemon with a new identity keeps durable requests waiting after it has fetched its records.",
-        Mutation(Recall.must_wait, "self.is_pending()", "self._receipts.has_recalled or self.is_pending()"),
+        Mutation(
+            Recall._needs_records, "self.is_pending()", "self._receipts.has_recalled or self.is_pending()"
+        ),
         caught_by="local",
         seed=86,
         faults=("disk-loss",),

@@ -5,18 +5,28 @@ A daemon takes a new identity if it was removed, or if its disk was replaced or 
 lack some allocations, and contain others that have since been released. Requests for durable keys therefore
 wait until a quorum of the electors has sent its records. Ordinary pods do not wait.
 
-The fetch has two phases:
+`Recall` is always in one of three phases, and each transition has its own method:
 
-1. Find the places of all records that were made on this node, regardless of who owns those addresses now.
-2. Read the newest record or tombstone at each of those places.
+    From        Event                                         To          Method
+    ----------  --------------------------------------------  ----------  ---------------
+    _Idle       the timer fires, and the fetch is pending     _Locating   _start_locating
+    _Idle       as above, but the cluster does not replicate  _Idle       _finish
+    _Locating   a quorum has sent its last page               _Reading    _start_reading
+    _Reading    a quorum has sent its last page               _Idle       _finish
+    any         the configuration or the admission changes    _Idle       _start_over
 
-`comparison.py` then applies the result to the disk.
+`_finish` has `comparison.py` apply the result to the disk.
+
+Whether the fetch is pending is not a phase, because it depends on the rings and the receipts, which change
+without notice to this module. An idle `Recall` therefore stops its timer if it finds nothing to do, and
+whoever needs the records later calls `schedule`.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
 from itertools import chain
 from random import Random
 
@@ -45,6 +55,27 @@ from weaveipam.core.state.sticky_names import released_name_place, sticky_name_o
 _WHY_LISTED = "a decision is being made about this key's record. Try again."
 
 
+@dataclass(frozen=True, slots=True)
+class _Idle:
+    """No fetch is in progress, because none is needed, it has yet to start, or it has finished."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Locating:
+    """The electors list the places of all records that were made on this node, whoever owns them now."""
+
+    fetch: RecordFetch
+    places: set[Place] = field(default_factory=set)
+    """The places that the electors have listed so far."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Reading:
+    """The electors send their newest record or tombstone at each place that concerns this node."""
+
+    fetch: RecordFetch
+
+
 class Recall:
     """Fetches the records of earlier identities once. `ask` sends a request to an elector."""
 
@@ -65,9 +96,7 @@ class Recall:
         self._receipts = local.allocations.receipts
         self._was_removed = False
         """Whether a decision has removed an earlier identity."""
-        self._fetch: RecordFetch | None = None
-        self._places: set[Place] | None = None
-        """The places that the first phase has found so far, or None during the second phase."""
+        self._phase: _Idle | _Locating | _Reading = _Idle()
         self._retry = Retry(local.settings.repeat_s, PAUSE_MAX * local.settings.repeat_s, at=-math.inf)
 
     def restore(self, records: Iterable[Record]) -> None:
@@ -80,50 +109,65 @@ class Recall:
             for allocation in filter(is_durable_record, self._local.foreign.all()):
                 self._receipts.distrust(allocation)
 
+    def is_pending(self) -> bool:
+        """Returns whether the records have yet to be fetched."""
+        if self._receipts.has_unverified:
+            return True
+        if self._receipts.has_recalled:
+            return False
+        return self._was_removed or any(map(self._local.is_earlier, self._local.rings.owners))
+
+    def schedule(self) -> None:
+        """Makes `wake` due, so that it starts a pending fetch. A fetch in progress keeps its backoff."""
+        if isinstance(self._phase, _Idle):
+            self._retry.at = -math.inf
+
     # Clients
 
-    def is_pending(self) -> bool:
-        """Returns whether the records have yet to be fetched, and schedules the fetch if so."""
-        local = self._local
-        is_due = not self._receipts.has_recalled and (
-            self._was_removed or any(map(local.is_earlier, local.rings.owners))
-        )
-        if not (is_due or self._receipts.has_unverified):
+    def delay_allocation(self, request: Allocate, existing: Allocation | None) -> bool:
+        """
+        Schedules the fetch if a request needs it, and returns whether the request must wait for the electors.
+
+        `existing` is the allocation of the request's key.
+        """
+        if existing is not None and self._receipts.is_unverified(existing):
+            return True
+        if not self._needs_records(request, existing):
             return False
-        if self._fetch is None:
-            self._retry.at = -math.inf
+        self.schedule()
         return True
 
-    def must_wait(self, request: Allocate, existing: Allocation | None) -> bool:
-        """Returns whether a request must wait for the electors. `existing` is its key's allocation."""
+    def _needs_records(self, request: Allocate, existing: Allocation | None) -> bool:
+        """Returns whether the response to a request depends on records that have yet to be fetched."""
         if existing is not None:
             return self._may_be_outdated(existing)
         is_plain = not (request.dry_run or sticky_name_of(request) or request.key.startswith((GATEWAY, NODE)))
         return request.durable and is_plain and self.is_pending()
 
     def _may_be_outdated(self, allocation: Allocation) -> bool:
-        """Returns whether the electors' records may show that an allocation on the disk is outdated."""
-        if self._receipts.is_unverified(allocation):
-            return True
+        """Returns whether the pending fetch may show that a foreign allocation on the disk is outdated."""
         return (
             is_durable_record(allocation) and self._local.foreign.includes(allocation) and self.is_pending()
         )
 
     def why_waiting(self) -> str:
         """Returns the error message for a request that is still waiting for the electors' records."""
-        replied = () if self._fetch is None else self._fetch.responses
-        silent = [display_name(peer, self._membership) for peer in sorted(self._state.electors - {*replied})]
-        obstacle = (
-            f"{listed(silent)} did not respond" if self._fetch and silent else "it has not been admitted yet"
-        )
+        silent = [display_name(peer, self._membership) for peer in self._silent_electors()]
+        obstacle = f"{listed(silent)} did not respond" if silent else "it has not been admitted yet"
         return (
             f"{self._local.me.name} has a new identity, and its disk may be out of date. It serves durable "
             f"keys once a majority of the electors has confirmed them, but {obstacle}. Run weaveipam check."
         )
 
-    def why_release_must_wait(self, request: Release, is_lost: Callable[[Allocation], bool]) -> str | None:
+    def _silent_electors(self) -> list[Peer]:
+        """Returns the electors that have been asked in this phase, and have not sent their last page."""
+        if isinstance(self._phase, _Idle):
+            return []
+        return sorted(self._state.electors - {*self._phase.fetch.responses})
+
+    def delay_release(self, request: Release, is_lost: Callable[[Allocation], bool]) -> str | None:
         """
-        Explains why a release must be rejected for now, or returns None if it can proceed.
+        Schedules the fetch if a release needs it, and returns why the release must be retried, or None.
 
         A release must not succeed while a record at another member could bring the key back. That includes
         the start: until it has heard from other members, a daemon cannot know whether its disk is current.
@@ -144,11 +188,21 @@ class Recall:
         if name is not None and self._is_listed(name):
             return _WHY_LISTED
         if allocation is None:
-            return self._why_key_may_exist(key)
+            return self._delay_release_of_unknown(key)
         if is_durable_record(allocation) and not local.readiness.serving:
             return f"{local.me.name} is still starting, and its disk may be out of date. Try again."
-        if self._may_be_outdated(allocation):
+        if self._receipts.is_unverified(allocation):
             return self.why_waiting()
+        if self._may_be_outdated(allocation):
+            self.schedule()
+            return self.why_waiting()
+        return self._why_held_elsewhere(allocation, is_lost)
+
+    def _why_held_elsewhere(
+        self, allocation: Allocation, is_lost: Callable[[Allocation], bool]
+    ) -> str | None:
+        """Explains why another member could bring a released foreign allocation back, or returns None."""
+        local = self._local
         if not (local.foreign.includes(allocation) and self._receipts.is_confirmed(allocation)):
             return None
         ring, address = record_place(allocation)
@@ -159,20 +213,23 @@ class Recall:
             return None
         return f"{holder.name} has inherited key {allocation.key}. Release it there, or wait for that daemon."
 
-    def _why_key_may_exist(self, key: str | None) -> str | None:
-        """Explains why a key that the disk lacks may have a record elsewhere, or returns None."""
+    def _delay_release_of_unknown(self, key: str | None) -> str | None:
+        """Does the work of `delay_release` for a key that the disk lacks, but an elector may have."""
         if key is None or key.startswith((CNI, GATEWAY, NODE)):
             return None
         if not self._local.readiness.serving:
             return f"{self._local.me.name} is still starting, and does not know key {key} yet. Try again."
-        return self.why_waiting() if self.is_pending() else None
+        if not self.is_pending():
+            return None
+        self.schedule()
+        return self.why_waiting()
 
     def _is_listed(self, place: Place) -> bool:
         """Returns whether a ballot has collected an earlier identity's record, and would miss a tombstone."""
         holder = self._local.holder_at(place[0], place[1].start)
         return self._state.freezes_names and self._local.is_earlier(holder)
 
-    # Fetching the records
+    # Events
 
     def follow(self, state: AcceptorState) -> None:
         """
@@ -182,7 +239,7 @@ class Recall:
         """
         before, self._state = self._state, state
         if before.config is not state.config or before.admitted != state.admitted:
-            self._fetch, self._retry.at = None, -math.inf
+            self._start_over()
             former = chain((removal.peer for removal in state.config.removed), state.config.closed)
             self._was_removed = not self._receipts.has_recalled and any(map(self._local.is_earlier, former))
 
@@ -195,62 +252,99 @@ class Recall:
         """Starts the fetch if it is needed, or requests the pages that are still missing."""
         if now < self.wake_at:
             return []
-        if self._fetch is None:
-            if not self.is_pending():
-                self._resend_tombstones()
-                self._retry.stop()
-                return []
-            if not self._state.config.by_majority:
-                return self._finish(None, now)
-            rings = (RingRanges(ring, (Range(0, ring.family.size),)) for ring in self._local.pools.rings())
-            electors, name = self._state.electors, self._local.me.name
-            self._fetch = RecordFetch(rings, electors, self._rng, is_brief=True, origin=name)
-            self._places, self._retry.doublings = set(), 0
-        self._retry.again(now)
-        steps: list[Step] = []
-        for elector in self._fetch.awaited:
-            steps += self._ask_for_page(elector, now)
-        return [*steps, *self._advance(now)]
+        if not isinstance(self._phase, _Idle):
+            return self._ask_for_pages(self._phase.fetch, now)
+        if not self.is_pending():
+            self._resend_tombstones()
+            self._retry.stop()
+            return []
+        if not self._state.config.by_majority:
+            return self._finish(None, now)
+        return self._start_locating(now)
 
     def _resend_tombstones(self) -> None:
         """Queues the tombstones for an earlier identity, which the previous process may not have sent."""
         for end in self._local.tombstones_for_earlier() if self._receipts.has_recalled else ():
             self._local.allocations.queue_for_replication(end.place)
 
+    def _ask_for_pages(self, fetch: RecordFetch, now: float) -> list[Step]:
+        """Requests the next page from each elector that has more, and sets the timer for a retry."""
+        self._retry.again(now)
+        steps: list[Step] = []
+        for elector in fetch.awaited:
+            steps += self._ask_for_page(elector, now)
+        return [*steps, *self._advance(now)]
+
     def _ask_for_page(self, elector: Peer, now: float) -> list[Step]:
-        if self._fetch is None or elector not in self._fetch.awaited:
+        # This daemon's own elector replies synchronously, so the previous request may have changed the phase.
+        phase = self._phase
+        if isinstance(phase, _Idle) or elector not in phase.fetch.awaited:
             return []
-        return self._ask(elector, self._fetch.request_for(elector, self._state.config.number), now)
+        return self._ask(elector, phase.fetch.request_for(elector, self._state.config.number), now)
 
     def hear(self, elector: Peer, reply: NameReply, now: float) -> list[Step]:
         """Processes an elector's reply, and ignores it if it does not belong to this fetch."""
-        if self._fetch is None or (records := self._fetch.take(elector, reply)) is None:
+        phase = self._phase
+        if isinstance(phase, _Idle) or (records := phase.fetch.take(elector, reply)) is None:
             return []
-        if self._places is not None:
-            self._places.update(record.place for record in records)
+        if isinstance(phase, _Locating):
+            phase.places.update(record.place for record in records)
         if elector == self._local.me:
             self._retry.soon(now)  # lets clients be served between pages
             return self._advance(now)
         return [*self._ask_for_page(elector, now), *self._advance(now)]
 
     def _advance(self, now: float) -> list[Step]:
-        """Once a quorum has replied, starts the second phase, or applies the result of the second phase."""
-        fetch, electors = self._fetch, self._state.electors
-        if fetch is None or not RULES.is_majority(electors, fetch.responses):
+        """Moves to the next phase if a quorum has sent its last page."""
+        phase = self._phase
+        if isinstance(phase, _Idle) or not RULES.is_majority(self._state.electors, phase.fetch.responses):
             return []
-        if self._places is None:
-            return self._finish(fetch.responses, now)
-        self._fetch = RecordFetch(self._second_phase_spans(self._places), electors, self._rng, is_brief=False)
-        self._places = None
+        if isinstance(phase, _Locating):
+            self._start_reading(phase.places, now)
+            return []
+        return self._finish(phase.fetch.responses, now)
+
+    # Transitions
+
+    def _start_over(self) -> None:
+        """Discards any fetch in progress, and has `wake` decide again whether one is needed."""
+        self._phase = _Idle()
+        self.schedule()
+
+    def _start_locating(self, now: float) -> list[Step]:
+        """Asks the electors where in all rings they have records that were made on this node."""
+        rings = (RingRanges(ring, (Range(0, ring.family.size),)) for ring in self._local.pools.rings())
+        fetch = RecordFetch(rings, self._state.electors, self._rng, is_brief=True, origin=self._local.me.name)
+        self._phase = _Locating(fetch)
+        self._retry.doublings = 0
+        return self._ask_for_pages(fetch, now)
+
+    def _start_reading(self, places: Iterable[Place], now: float) -> None:
+        """Has the next `wake` ask the electors for their records and tombstones."""
+        fetch = RecordFetch(self._spans_to_read(places), self._state.electors, self._rng, is_brief=False)
+        self._phase = _Reading(fetch)
         self._retry.soon(now)
-        return []
 
-    def _second_phase_spans(self, places: Iterable[Place]) -> Iterator[RingRanges]:
+    def _finish(self, lists: Mapping[Peer, list[NameList]] | None, now: float) -> list[Step]:
+        """Reconciles the disk with a quorum's lists and ends the fetch. With None, the disk is trusted."""
+        records = None if lists is None else names_in_use([*chain(*lists.values()), self._leftover_records()])
+        steps = Comparison(self._local, self._membership, self._state.config, now).apply(records)
+        self._issue_receipts(records or (), lists or {})
+        self._receipts.has_recalled = True
+        self._phase = _Idle()
+        self._retry.stop()
+        self._local.changes.confirmed = self._local.changes.conditions = True
+        report = Report.info("records-recalled", records=len(records or ()))
+        return [*steps, Persist((Recalled(self._local.me),), (), Durability.HOST), report]
+
+    # What to read, and what to conclude from it
+
+    def _spans_to_read(self, places: Iterable[Place]) -> Iterator[RingRanges]:
         """
-        Yields the addresses that the second phase asks about.
+        Yields the addresses to ask about in the phase `_Reading`.
 
-        They are the places from the first phase, the places of unverified allocations, and all addresses that
-        earlier identities own.
+        They are the located `places`, the places of unverified allocations, and all addresses that earlier
+        identities own.
         """
         local = self._local
         for ring, address in chain(places, map(record_place, self._receipts.unverified())):
@@ -285,14 +379,3 @@ class Recall:
         for record in records:
             if all(store.get(record.place) == record.kept for store in stores):
                 self._replica_set.issue_receipt(record, lists.keys())
-
-    def _finish(self, lists: Mapping[Peer, list[NameList]] | None, now: float) -> list[Step]:
-        """Reconciles the disk with a quorum's lists and ends the fetch. With None, the disk is trusted."""
-        records = None if lists is None else names_in_use([*chain(*lists.values()), self._leftover_records()])
-        steps = Comparison(self._local, self._membership, self._state.config, now).apply(records)
-        self._issue_receipts(records or (), lists or {})
-        self._receipts.has_recalled, self._fetch = True, None
-        self._retry.stop()
-        self._local.changes.confirmed = self._local.changes.conditions = True
-        report = Report.info("records-recalled", records=len(records or ()))
-        return [*steps, Persist((Recalled(self._local.me),), (), Durability.HOST), report]

@@ -69,7 +69,7 @@ class Replicator:
         self.names = NameClaims(membership, local, waiting, replica_set, self._outbox, self.backlog)
         self._nameless = NamelessRecords(local, replica_set, self._outbox, self.backlog, self._fingerprints)
         self._reconciliation = Reconciliation(
-            local, rng, replica_set, self._fingerprints, self.backlog, self._send, self._may_compare
+            local, rng, replica_set, self._fingerprints, self.backlog, self._send, self._prepare_comparison
         )
         self._not_owned: dict[Place, None] = {}
         """The places of local allocations that this daemon does not own yet. They are stored once it does."""
@@ -171,10 +171,19 @@ class Replicator:
                 steps += self._reconciliation.repair(difference, now)
         return steps
 
-    def _may_compare(self) -> bool:
-        """Returns whether the disk is known to be current, so that it may overrule the electors' records."""
+    def _prepare_comparison(self) -> bool:
+        """
+        Returns whether the disk is known to be current, so that it may overrule the electors' records.
+
+        If only the recall is missing, this schedules it.
+        """
         is_replicating = self._replica_set.state.config.by_majority and self._local.readiness.admitted
-        return is_replicating and self._is_disk_current() and not self.recall.is_pending()
+        if not (is_replicating and self._is_disk_current()):
+            return False
+        if self.recall.is_pending():
+            self.recall.schedule()
+            return False
+        return True
 
     # Timers
 

@@ -79,7 +79,7 @@ class Allocator:
         existing = (
             None if request.dry_run else shared_allocations.existing_for(self._local.allocations, request)
         )
-        if self._recall.must_wait(request, existing):
+        if self._recall.delay_allocation(request, existing):
             return self.replies.wait_for_electors(waiting)
         if existing is not None:
             return self._repeats.respond(waiting, existing, now)
@@ -149,7 +149,7 @@ class Allocator:
         if waiting not in self._waiting:
             return steps
         existing = shared_allocations.existing_for(self._local.allocations, waiting.request)
-        if self._local.readiness.serving and self._recall.must_wait(waiting.request, existing):
+        if self._local.readiness.serving and self._recall.delay_allocation(waiting.request, existing):
             refusal = Refusal(Reason.NOT_READY, self._recall.why_waiting())
         else:
             refusal = self.shortage.why_late(waiting, search)

@@ -51,7 +51,7 @@ class Releases:
             for waiting in self._waiting.of_key(request.network, request.key):
                 refusal = Refusal(Reason.CONFLICT, "the key was released while the request was waiting")
                 steps += self._replies.refuse(waiting, refusal)
-        if (why := self._recall.why_release_must_wait(request, self._is_lost)) is not None:
+        if (why := self._recall.delay_release(request, self._is_lost)) is not None:
             return [*steps, Reply(request_id, Refusal(Reason.NOT_READY, why))]
         existing = None
         if request.key is not None:

@@ -3,14 +3,18 @@ Probes the kernels of other nodes, to detect nodes that have lost power or no lo
 
 A kernel responds even while its processes are busy or stopped, so these probes detect a failure sooner than
 gossip can. ARP or NDP probes show whether a node is up, and pings show whether it receives IP packets.
-`segment_watch` decides which nodes to probe and when. `README.md` defines the words for the results.
+`segment_watch` decides which nodes to probe and when, for one link and one kind of probe.
+
+This module combines those watches. `_Watches` derives the `State`s of the probed addresses from them, with
+one method per state. `NodeProbes` publishes them, and logs their changes. `README.md` defines the words.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable, Iterator
-from typing import NamedTuple
+from collections.abc import Iterable, Iterator, Mapping
+from enum import Enum, auto
+from typing import NamedTuple, TypeAlias
 
 from weaveipam.core.protocol.node_profile import LocalReport, ProbeResults
 from weaveipam.core.protocol.reports import Report
@@ -39,6 +43,109 @@ class Target(NamedTuple):
     """Whether the target has an address from a `fast_failover` pool, and so is probed more often."""
 
 
+class State(Enum):
+    """
+    What the probes show about an address. An address can be in several states, or in none.
+
+    A watched node that fails goes from ANSWERING to SILENT, by way of QUIET if it is probed at the fast pace.
+    One response makes it ANSWERING again. Until it is SILENT, it can also be DEAF.
+
+    Those four states blame the node, so the rounds in which this host is isolated do not count towards them.
+    HEARD and UNHEARD blame neither side, and apply to witnesses too.
+    """
+
+    ANSWERING = auto()
+    """It has responded to ARP or NDP, and is neither quiet nor silent."""
+    QUIET = auto()
+    """It has stopped responding to ARP or NDP for long enough to lose its `fast_failover` addresses."""
+    SILENT = auto()
+    """It has stopped responding to ARP or NDP for long enough to count as down."""
+    DEAF = auto()
+    """It has stopped responding to pings, but is not silent."""
+    HEARD = auto()
+    """Its responses to ARP or NDP reach this host."""
+    UNHEARD = auto()
+    """No response of any kind reaches this host, and perhaps none ever did."""
+
+
+_Addresses: TypeAlias = tuple[Address, ...]
+_States: TypeAlias = Mapping[State, _Addresses]
+"""The addresses in each state."""
+
+_UNRESPONSIVE = (State.QUIET, State.SILENT)
+"""The states of a node that has stopped responding to ARP or NDP."""
+
+
+class _Watches:
+    """A read-only view of the watches of all channels."""
+
+    def __init__(self, watches: Mapping[Channel, SegmentWatch]) -> None:
+        self._links = {channel.device: watch for channel, watch in watches.items() if channel.kind == "nodes"}
+        self._pings = [watch for channel, watch in watches.items() if channel.kind == "pings"]
+
+    def states(self) -> _States:
+        """Returns the addresses in each state."""
+        return {
+            State.ANSWERING: self._answering(),
+            State.QUIET: self._quiet(),
+            State.SILENT: self._silent(),
+            State.DEAF: self._deaf(),
+            State.HEARD: self._heard(),
+            State.UNHEARD: self._unheard(),
+        }
+
+    def _answering_or_quiet(self) -> _Addresses:
+        return tuple(address for watch in self._links.values() for address in watch.responding)
+
+    def _answering(self) -> _Addresses:
+        quiet = self._quiet()
+        return tuple(address for address in self._answering_or_quiet() if address not in quiet)
+
+    def _quiet(self) -> _Addresses:
+        return tuple(address for watch in self._links.values() for address in watch.quiet)
+
+    def _silent(self) -> _Addresses:
+        return tuple(address for watch in self._links.values() for address in watch.silent)
+
+    def _deaf(self) -> _Addresses:
+        up = self._answering_or_quiet()
+        return tuple(address for watch in self._pings for address in watch.silent if address in up)
+
+    def _heard(self) -> _Addresses:
+        return tuple(address for watch in self._links.values() for address in watch.heard)
+
+    def _unheard(self) -> _Addresses:
+        by_link = (address for watch in self._links.values() for address in watch.unheard)
+        by_ping = {address for watch in self._pings for address in watch.unheard}
+        return tuple(address for address in by_link if address in by_ping)
+
+    # The state of this host
+
+    def isolated_devices(self) -> tuple[str, ...]:
+        """Returns the interfaces on which all neighbours have stopped responding to ARP or NDP."""
+        return tuple(device for device, watch in self._links.items() if watch.is_isolated)
+
+    def is_host_deaf(self) -> bool:
+        """Returns whether all neighbours on some interface have stopped responding to pings."""
+        return any(watch.is_isolated for watch in self._pings)
+
+    def has_lost_gateway(self) -> bool:
+        """Returns whether the gateway on some interface has stopped responding."""
+        return any(watch.has_lost_gateway for watch in self._links.values())
+
+
+def _entered(group: tuple[State, ...], before: _States, after: _States) -> set[Address]:
+    """Returns the addresses that are in one of a group of states, and were in none of them before."""
+    addresses = {address for state in group for address in after[state]}
+    return addresses.difference(*(before[state] for state in group))
+
+
+def _count_silences(before: _States, after: _States) -> int:
+    """Counts a node once when it stops responding, and again when it goes from quiet to silent."""
+    quiet_to_silent = set(before[State.QUIET]).intersection(after[State.SILENT])
+    return len(_entered(_UNRESPONSIVE, before, after)) + len(quiet_to_silent)
+
+
 class NodeProbes:
     """The probes of the nodes that this host monitors."""
 
@@ -49,9 +156,9 @@ class NodeProbes:
         self._heard: dict[Channel, set[Address]] = {}
         self._pinged_gateways: set[Address] = set()
         """Gateways that respond to pings. Their ARP is ignored, as a hypervisor can respond for them."""
-        self._responding: Collection[Address] = ()
-        self._states: object = None
-        """What `results` and `local` were derived from."""
+        self._states: _States = dict.fromkeys(State, ())
+        self._derived_from: object = None
+        """What the watches held when `_states`, `results` and `local` were last updated."""
         self.results = ProbeResults()
         self.local = LocalReport()
         self.due_at = math.inf
@@ -76,7 +183,7 @@ class NodeProbes:
             self._watches = {channel: self._watches.get(channel) or SegmentWatch() for channel in channels}
             self._heard = {channel: self._heard.get(channel, set()) for channel in channels}
             self._pinged_gateways &= {address for found in channels.values() for address in found}
-            self.due_at, self._states = -math.inf, None
+            self.due_at, self._derived_from = -math.inf, None
 
     def hear(self, channel: Channel, address: Address) -> None:
         """Notes a response."""
@@ -94,8 +201,8 @@ class NodeProbes:
             if now >= watch.due_at:
                 yield from self._run_round(channel, watch, now)
         self.due_at = min((watch.due_at for watch in self._watches.values()), default=math.inf)
-        if (states := [watch.state for watch in self._watches.values()]) != self._states:
-            self._states = states
+        if (current := [watch.state for watch in self._watches.values()]) != self._derived_from:
+            self._derived_from = current
             yield from self._update_results()
 
     def _run_round(self, channel: Channel, watch: SegmentWatch, now: float) -> Iterator[Probe]:
@@ -115,39 +222,37 @@ class NodeProbes:
                 yield probe._replace(channel=channel._replace(kind="pings"))
 
     def _update_results(self) -> Iterator[Report]:
-        names = {address: it.node for targets in self.channels.values() for address, it in targets.items()}
-        links = {key.device: watch for key, watch in self._watches.items() if key.kind == "nodes"}
-        pings = [watch for key, watch in self._watches.items() if key.kind == "pings"]
-        responding = [address for watch in links.values() for address in watch.responding]
-        lost_pings = {address for watch in pings for address in watch.unheard}
-        before, was_isolated = self.results, self.local.isolated
-        after = ProbeResults(
-            quiet=tuple(address for watch in links.values() for address in watch.quiet),
-            silent=tuple(address for watch in links.values() for address in watch.silent),
-            deaf=tuple(address for watch in pings for address in watch.silent if address in responding),
+        """Derives the states from the watches, publishes them, and logs the changes."""
+        watches = _Watches(self._watches)
+        before, after = self._states, watches.states()
+        was_isolated = self.local.isolated
+        self._states = after
+        self.results = ProbeResults(
+            quiet=after[State.QUIET],
+            silent=after[State.SILENT],
+            deaf=after[State.DEAF],
+            silences=self.results.silences + _count_silences(before, after),
         )
         self.local = LocalReport(
-            isolated=tuple(device for device, watch in links.items() if watch.is_isolated),
-            is_deaf=any(watch.is_isolated for watch in pings),
-            has_lost_gateway=any(watch.has_lost_gateway for watch in links.values()),
-            heard=tuple(address for watch in links.values() for address in watch.heard),
-            unheard=tuple(key for watch in links.values() for key in watch.unheard if key in lost_pings),
+            isolated=watches.isolated_devices(),
+            is_deaf=watches.is_host_deaf(),
+            has_lost_gateway=watches.has_lost_gateway(),
+            heard=after[State.HEARD],
+            unheard=after[State.UNHEARD],
         )
-        lost = {*after.quiet, *after.silent}.difference(before.quiet, before.silent)
-        responding = [address for address in responding if address not in after.quiet]
-
-        def log_fields(addresses: Iterable[Address]) -> list[dict[str, str]]:
-            return [{"node": names.get(address, ""), "address": str(address)} for address in addresses]
-
-        for fields in log_fields({*responding}.difference(self._responding)):
-            yield Report.info("node-answers", **fields)
-        for fields in log_fields(lost):
-            yield Report.info("node-silent", **fields)
-        for fields in log_fields({*after.deaf}.difference(before.deaf)):
-            yield Report.info("node-drops-packets", **fields)
-        for device in {*self.local.isolated}.difference(was_isolated):
+        yield from self._log_transitions(before, after)
+        for device in set(self.local.isolated).difference(was_isolated):
             yield Report.info("segment-silent", device=device)
-        # A node counts once when it stops responding, and again when it goes from quiet to silent.
-        silences = before.silences + len(lost) + len({*after.silent}.intersection(before.quiet))
-        self._responding = responding
-        self.results = after._replace(silences=silences)
+
+    def _log_transitions(self, before: _States, after: _States) -> Iterator[Report]:
+        names = {address: it.node for targets in self.channels.values() for address, it in targets.items()}
+
+        def log_fields(address: Address) -> dict[str, str]:
+            return {"node": names.get(address, ""), "address": str(address)}
+
+        for address in _entered((State.ANSWERING,), before, after):
+            yield Report.info("node-answers", **log_fields(address))
+        for address in _entered(_UNRESPONSIVE, before, after):
+            yield Report.info("node-silent", **log_fields(address))
+        for address in _entered((State.DEAF,), before, after):
+            yield Report.info("node-drops-packets", **log_fields(address))

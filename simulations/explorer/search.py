@@ -62,8 +62,9 @@ def breadth_first(
     """Searches for the shortest counterexample, up to `depth` steps and about `states_max` states."""
     parents: dict[State, State | None] = {graph.initial: None}
     level, reached = [graph.initial], 0
-    violation = checker.violation(graph.initial)
-    while level and reached < depth and len(parents) <= states_max and not violation:
+    if violation := checker.violation(graph.initial):
+        return SearchResult(len(parents), counterexample=Counterexample(violation, ()))
+    while level and reached < depth and len(parents) <= states_max:
         next_level: list[State] = []
         for move, before in ((move, state) for state in level for move in graph.moves(state)):
             if move.after in parents:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -56,6 +57,18 @@ def test_the_way_that_is_told_leads_there() -> None:
         assert not checker.violation(state)
         state = graph.after_step(state, words)
     assert found.violation == checker.violation(state)
+
+
+def test_a_violation_in_the_initial_state_is_reported() -> None:
+    """If a world's script already ends in a violation, the search returns a counterexample without steps."""
+    case = CASES["R4"]
+    found = breadth_first(*made("R4"), 30, 100_000).counterexample
+    assert found is not None
+    graph = Graph(replace(case.world, script=(*case.world.script, *found.steps)), case.rules)
+
+    searched = breadth_first(graph, Checker(graph, case.invariants), 30, 100_000)
+
+    assert replace(found, steps=()) == searched.counterexample
 
 
 @pytest.mark.slow

@@ -2,39 +2,51 @@
 
 from __future__ import annotations
 
+from functools import cache
+
 import pytest
 
 from simulations.explorer.cases import CASES
 from simulations.explorer.graph import Graph
 from simulations.explorer.invariants import Checker
-from simulations.explorer.search import breadth_first
+from simulations.explorer.search import Counterexample, breadth_first
 from weaveipam.core.rules import RULES
 
-pytestmark = pytest.mark.computes
+pytestmark = [pytest.mark.computes, pytest.mark.slow]
 
-STATES_MAX = 150_000
+DEPTH_MAX = 30
+STATES_MAX = 500_000
+"""A limit on memory. A search that this limit cuts short fails its test."""
+STATES_MIN = 3_000
+"""The number of states that are checked with all rules, however short the counterexample is."""
 
 
-@pytest.mark.slow
+@cache
+def shortest_counterexample(name: str) -> Counterexample:
+    """Returns the shortest path to a violation in a case's world, with the case's rule disabled."""
+    case = CASES[name]
+    graph = Graph(case.world, case.rules)
+    searched = breadth_first(graph, Checker(graph, case.invariants), DEPTH_MAX, STATES_MAX)
+    assert searched.counterexample is not None, f"nothing goes wrong without the rule {name}"
+    return searched.counterexample
+
+
 @pytest.mark.parametrize("name", CASES)
 def test_without_a_rule_a_counterexample_is_found(name: str) -> None:
     """Without the rule, the explorer finds the shortest path to a violation."""
-    case = CASES[name]
-    graph = Graph(case.world, case.rules)
-    searched = breadth_first(graph, Checker(graph, case.invariants), 30, STATES_MAX)
+    violation = shortest_counterexample(name).violation
 
-    assert searched.counterexample is not None
-    assert any(
-        violation in searched.counterexample.violation
-        for violation in ("two owners", "lost", "in use", "disagree", "admitted")
-    )
+    assert any(words in violation for words in ("two owners", "lost", "in use", "disagree", "admitted"))
 
 
-@pytest.mark.nightly
 @pytest.mark.parametrize("name", CASES)
 def test_with_all_rules_the_same_world_shows_none(name: str) -> None:
-    """With all rules, the same world has no violation within its first states."""
-    case = CASES[name]
-    graph = Graph(case.world, RULES)
+    """With all rules, no path has a violation, up to one step beyond the length of the counterexample."""
+    depth = len(shortest_counterexample(name).steps) + 1
+    graph = Graph(CASES[name].world, RULES)
+    checker = Checker(graph)
+    searched = breadth_first(graph, checker, depth, STATES_MAX)
 
-    assert breadth_first(graph, Checker(graph), 30, 3_000).counterexample is None
+    assert searched.counterexample is None
+    assert searched.depth == depth or searched.is_exhaustive, "the search ended too early to show the rule"
+    assert breadth_first(graph, checker, DEPTH_MAX, STATES_MIN).counterexample is None

@@ -12,9 +12,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ring.address import Family, Range, union
-from ring.changes import coalesce, divide, grant, take_over
+from ring.changes import coalesce, divide, grant, may_move_name, take_over
 from ring.invariants import violations
-from ring.merge import merge
+from ring.merge import TokenConflict, merge
 from ring.ring import EMPTY, Peer, Ring, Run, Token
 
 SPACE = 24
@@ -163,6 +163,36 @@ def test_conflicts_are_one_token_with_two_owners(one: Double, other: Double) -> 
     )
 
 
+def test_only_equal_tokens_with_different_owners_conflict() -> None:
+    """A merge reports one token with two owners, but neither a newer token nor a different author."""
+    mine = Run(0, 4, Token(0, 1), A, A)
+    rival, newer, restated = mine._replace(owner=B), Run(0, 4, Token(0, 2), B, A), mine._replace(author=B)
+
+    assert [(TokenConflict(mine, rival),), (), ()] == [
+        merge(Ring.of([mine]), Ring.of([theirs])).conflicts for theirs in (rival, newer, restated)
+    ]
+
+
+def test_a_merge_fills_gaps_and_reports_each_changed_run() -> None:
+    """A merge of more runs than a chunk holds fills the gaps, and lists the runs to write and to delete."""
+    kept, split = Run(0, 2, Token(0, 0), A, A), Run(4, 10, Token(0, 0), B, B)
+    theirs = [Run(2, 6, Token(0, 1), C, B), Run(7, 8, Token(0, 1), A, B), Run(9, 12, Token(0, 1), C, B)]
+    added = sorted([*theirs, split.clipped(6, 7), split.clipped(8, 9)])
+
+    merged = merge(Ring.of([kept, split], chunk_runs_max=1), Ring.of(theirs))
+
+    assert [kept, *added] == list(merged.ring)
+    assert ([split], added) == (list(merged.removed), sorted(merged.added))
+
+
+def test_rings_with_different_runs_are_unequal() -> None:
+    """A ring differs from one with an additional run, and from one with another owner."""
+    first, second = Run(0, 4, Token(0, 0), A, A), Run(4, 8, Token(0, 0), B, B)
+
+    assert Ring.of([first]) != Ring.of([first, second])
+    assert Ring.of([first]) != Ring.of([first._replace(owner=B)])
+
+
 @pytest.mark.slow
 @given(totals, ranges, st.sampled_from(PEERS), tiny)
 def test_grant_moves_exactly_the_range(total: Double, addresses: Range, receiver: Peer, size: int) -> None:
@@ -184,6 +214,16 @@ def test_grant_moves_exactly_the_range(total: Double, addresses: Range, receiver
         at: entry for at, entry in after.items() if at not in addresses
     }
     assert merged.conflicts == ()
+
+
+@pytest.mark.parametrize("moves_name", [False, True])
+def test_the_token_of_a_grant_shows_whether_it_moves_a_name(*, moves_name: bool) -> None:
+    """A receiver that learns of a grant by gossip can tell that a name's addresses are not free."""
+    ring = Ring.of([Run(0, 4, Token(0, 3), A, A)])
+
+    (run,) = grant(ring, Range(0, 1), A, B, moves_name=moves_name)
+
+    assert moves_name == may_move_name(run)
 
 
 def test_only_owned_addresses_can_be_granted() -> None:
@@ -209,6 +249,27 @@ def test_coalesce_joins_all_it_may_and_ends(total: Double, addresses: Range, siz
     for before, after in itertools.pairwise(runs):
         assert not (before.owner == after.owner == A and before.stop == after.start)
     assert len(coalesce(merged, A, addresses)) == 0
+
+
+def test_coalesce_joins_only_adjacent_runs_of_the_owner() -> None:
+    """Coalescing claims neither a gap nor another member's run, and leaves single runs unchanged."""
+    owners = {0: A, 1: A, 3: A, 4: A, 5: B, 6: A}
+    ring = Ring.of(Run(at, at + 1, Token(0, at), owner, owner) for at, owner in owners.items())
+
+    assert [Run(0, 2, Token(0, 2), A, A), Run(3, 5, Token(0, 5), A, A)] == list(coalesce(ring, A, WHOLE))
+
+
+def test_take_over_of_nothing_needs_no_receiver() -> None:
+    """Members that own nothing can be removed even if no member could receive addresses."""
+    assert EMPTY == take_over(Ring.of([Run(0, 4, Token(0, 0), A, A)]), [B], [], 1)
+
+
+def test_take_over_needs_a_higher_generation() -> None:
+    """A takeover in the generation of the taken addresses is an error, because it would lose the merge."""
+    ring = Ring.of([Run(0, 4, Token(1, 5), A, A)])
+
+    with pytest.raises(AssertionError, match="later generation"):
+        take_over(ring, [A], [B], 1)
 
 
 @pytest.mark.slow
@@ -309,6 +370,11 @@ def test_invalid_runs_are_refused(runs: list[tuple[int, int]]) -> None:
     """Overlapping, empty or reversed runs are refused."""
     with pytest.raises(ValueError, match="run"):
         Ring.of(Run(start, stop, Token(0, 0), A, A) for start, stop in runs)
+
+
+def test_an_empty_run_is_inconsistent() -> None:
+    """The check that the decoder applies to each run rejects empty and reversed runs."""
+    assert [True, False, False] == [Run(4, stop, Token(0, 0), A, A).is_consistent() for stop in (5, 4, 3)]
 
 
 def test_violations_names_each_kind() -> None:

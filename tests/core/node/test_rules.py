@@ -49,6 +49,7 @@ def test_r2_fenced_members_get_no_grants() -> None:
 def test_r3_another_fenced_member_needs_a_new_ballot() -> None:
     """A ballot must name all fenced members, so another fenced member needs a new ballot."""
     assert RULES.fits_ballot({A, B}, {A})
+    assert RULES.fits_ballot({A, B}, {A, B})
     assert not RULES.fits_ballot({A}, {A, B})
 
 
@@ -129,6 +130,13 @@ def test_addresses_of_closed_members_need_all_promises() -> None:
     """Taking a closed member's addresses needs all promises, as any other member may have received some."""
     assert RULES.may_free(all_promised=True)
     assert not RULES.may_free(all_promised=False)
+
+
+def test_a_token_is_renewed_from_the_generation_of_the_mark() -> None:
+    """A token that its owner has renewed in the generation of a mark can be reclaimed, but no older one."""
+    runs = [Run(0, 4, Token(generation, 9), A, A) for generation in (2, 3, 4)]
+
+    assert [False, True, True] == [RULES.postdates_marks(run, marked_at=3) for run in runs]
 
 
 def test_a_pool_loses_only_addresses_that_their_owners_withhold() -> None:

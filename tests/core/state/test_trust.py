@@ -57,6 +57,20 @@ def test_members_being_removed_are_not_trusted(local: LocalState) -> None:
     assert local.trusted(said) == Ring.of(())
 
 
+@pytest.mark.parametrize("has_promised", [False, True])
+def test_a_promise_stops_late_grants_of_removed_members(local: LocalState, *, has_promised: bool) -> None:
+    """After its promise, a member ignores a removed member's grants to itself, but no other statement."""
+    removed = Peer("removed", 1)
+    late = Run(0, 4, Token(0, 1), ME, removed)
+    others = (Run(4, 8, Token(0, 1), OTHER, removed), Run(8, 12, Token(0, 1), ME, OTHER))
+    local.trust.update(frozenset(), (), frozenset((removed,)), 1)
+    local.trust.follow_absences((), has_promised=has_promised)
+
+    trusted = local.trusted(Ownership(V4, (late, *others)))
+
+    assert Ring.of(others if has_promised else (late, *others)) == trusted
+
+
 def test_removed_members_get_nothing(local: LocalState) -> None:
     """Members that are removed, or are being removed, get no addresses."""
     trust, removed = local.trust, Peer("gone", 1)

@@ -5,15 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
+import pytest
+
 from ring.address import Family, Range, union
-from ring.ring import Peer, Run, Token
+from ring.ring import Peer, Ring, Run, Token
 from weaveipam.core.decisions.acceptor import HEARD_MAX, Acceptor
-from weaveipam.core.protocol.decisions import Ballot, Command
+from weaveipam.core.protocol.decisions import Absence, Ballot, Command, NameRecord, RingRanges
 from weaveipam.core.protocol.effects import Durability, Persist, Publish, Report, Step
 from weaveipam.core.protocol.messages.anti_entropy import Ownership
 from weaveipam.core.protocol.messages.voting import Accept, Prepare
-from weaveipam.core.protocol.records import ConfigRecord, Owned, Record, RecordKey
-from weaveipam.core.protocol.values import ClusterGenesis, Pool, PoolRange, RingId, RingRuns
+from weaveipam.core.protocol.records import ConfigRecord, Owned, Record, RecordKey, StoredName
+from weaveipam.core.protocol.values import NAMES, ClusterGenesis, Pool, PoolRange, RingId, RingRuns
 from weaveipam.core.state.audit import audit
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.settings import AllocationSettings
@@ -76,6 +78,19 @@ def test_statements_of_fenced_members_are_ignored() -> None:
         theirs = member.local.trusted(said)
         assert theirs is not None
         assert 0 == len(theirs)
+
+
+def test_a_promise_withholds_addresses_from_allocation() -> None:
+    """The addresses that a member promises to withhold leave its free space immediately."""
+    it = Member()
+    (pool_space,) = it.local.pools.spaces.values()
+    assert 10 == pool_space.space.free_count
+    vacates = (RingRanges(RING, (Range(10, 14),)),)
+
+    promised, _ = it.acceptor.state.promise(replace(Prepare(1, BALLOT, (), 1, (), 0), vacates=vacates), ())
+    it.perform(it.acceptor.save(promised, 0.0))
+
+    assert [Range(14, 20)] == list(pool_space.space.free_ranges())
 
 
 def test_an_accepted_proposal_has_no_effect_yet() -> None:
@@ -158,6 +173,99 @@ def test_statements_of_later_decisions_are_ignored() -> None:
     theirs = it.local.trusted(later)
     assert theirs is not None
     assert 1 == len(theirs)
+
+
+@pytest.mark.parametrize("proposer", [ME, OTHER])
+def test_only_its_own_ballot_shows_that_a_member_is_up_to_date(proposer: Peer) -> None:
+    """A member records the ballots and decisions that it has led, and no others, which may be outdated."""
+    it, ballot = Member(), Ballot(0, 7, proposer)
+    request = Accept(1, ballot, Command((), (), (ME,)), ())
+    promised, _ = it.acceptor.state.promise(Prepare(1, ballot, (), 1, (), 0), ())
+    accepted, _ = promised.accept(request)
+    it.perform(it.acceptor.save_vote(accepted, request, 0.0))
+    it.complete()
+
+    expected = ((1, 7), it.acceptor.state.config) if proposer == ME else ((0, 0), None)
+    assert expected == (it.acceptor.led_ballot, it.acceptor.proposed)
+
+
+def test_a_member_is_settled_only_while_every_address_has_a_remaining_owner() -> None:
+    """An address without an owner, or with a removed one, makes the next ballot search for it."""
+    unowned, overlooked = Member(), Member()
+    unowned.accept(put=(replace(POOL, ranges=(PoolRange(Family.V4, Range(0, 32), 27),)),))
+    unowned.complete()
+    overlooked.accept()
+    overlooked.complete()
+    assert overlooked.acceptor.is_settled
+    overlooked.local.merge(RING, Ring.of([Run(20, 22, Token(0, 1), DEAD, OTHER)]))
+
+    assert not unowned.acceptor.is_settled
+    assert not overlooked.acceptor.is_settled
+
+
+def test_a_member_that_is_marked_as_absent_receives_nothing() -> None:
+    """A decision that marks a member as absent stops transfers to it, also after a restart."""
+    it = Member()
+    config = replace(it.acceptor.state.config, number=1, by_majority=True, absent=(Absence(OTHER, 1),))
+    it.perform(it.acceptor.adopt(config, 0.0))
+
+    for member in (it, Member(it.disk)):
+        assert [True, False] == [member.local.trust.may_receive(peer) for peer in (DEAD, OTHER)]
+
+
+def stored_addresses(member: Member) -> list[int]:
+    """Returns the sorted addresses of the name records on a member's disk."""
+    records = (record for record in member.disk.values() if isinstance(record, StoredName))
+    return sorted(record.name.address.start for record in records)
+
+
+def elector_with_records(*addresses: int) -> Member:
+    """Returns an elector that stores a name record for each address."""
+    it = Member()
+    it.perform(it.acceptor.save(it.acceptor.state.as_founded(), 0.0))
+    records = [NameRecord(RING, Range(at, at + 1), Token(0, 0)) for at in addresses]
+    it.perform(it.local.names.store(records, 2))
+    assert list(addresses) == stored_addresses(it)
+    return it
+
+
+def test_a_decision_deletes_the_records_of_addresses_that_it_reassigns() -> None:
+    """An elector forgets a record that a decision did not preserve, so that no later decision revives it."""
+    it = elector_with_records(3, 25)
+    taken = RingRuns(RING, (Run(0, 10, Token(2, 0), OTHER, OTHER),))
+
+    it.perform(it.acceptor.adopt(replace(it.acceptor.state.config, number=2, statements=(taken,)), 0.0))
+
+    assert [25] == stored_addresses(it)
+
+
+def test_a_former_elector_deletes_its_records() -> None:
+    """A member that stops being an elector deletes its records, because it will miss their releases."""
+    it = elector_with_records(3, 25)
+
+    it.perform(it.acceptor.adopt(replace(it.acceptor.state.config, number=2, electors=(DEAD, OTHER)), 0.0))
+
+    assert [] == stored_addresses(it)
+
+
+@pytest.mark.parametrize("cause", ["pool deleted", "names reassigned"])
+def test_a_large_store_loses_its_obsolete_records_too(cause: str) -> None:
+    """An elector with more than a page of records scans them when a decision takes name addresses."""
+    it = elector_with_records(25)
+    ring, names = RingId("default", Family.V6), Pool("names", "default", (PoolRange(Family.V6, NAMES, 64),))
+    config = replace(it.acceptor.state.config, number=2, pools=(names, POOL))
+    it.perform(it.acceptor.adopt(config, 0.0))
+    places = range(NAMES.start, NAMES.start + SETTINGS.names_per_page + 1)
+    it.perform(it.local.names.store([NameRecord(ring, Range(at, at + 1), Token(2, 0)) for at in places], 3))
+    if cause == "pool deleted":
+        config = replace(config, number=3, pools=(POOL,))
+    else:
+        taken = RingRuns(ring, (Run(NAMES.start, NAMES.stop, Token(3, 0), OTHER, OTHER),))
+        config = replace(config, number=3, statements=(taken,))
+
+    it.perform(it.acceptor.adopt(config, 0.0))
+
+    assert [25] == stored_addresses(it)
 
 
 def test_members_count_as_heard_for_a_while() -> None:

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from ring.address import Family, Range
-from ring.ring import Peer, Run, Token
-from weaveipam.core.decisions.acceptor import AcceptorState
+from ring.ring import Peer, Ring, Run, Token
+from weaveipam.core.decisions.acceptor import AcceptorState, statements_about
 from weaveipam.core.protocol.decisions import Ballot, Command, RingRanges, Vote
 from weaveipam.core.protocol.messages.voting import Accept, Declined, Objection, Prepare
 from weaveipam.core.protocol.records import Record, RecordKey
@@ -111,6 +111,15 @@ def test_a_removal_is_declined_if_the_member_was_heard() -> None:
     assert {X} == after.fenced
 
 
+def test_a_promise_reports_what_fenced_members_own_or_have_granted() -> None:
+    """A promise includes a fenced member's grants, because the proposer would otherwise reassign them."""
+    ring = RingId("default", Family.V4)
+    owned, granted = Run(0, 4, Token(0, 1), X, A), Run(4, 8, Token(0, 1), B, X)
+    known = {ring: Ring.of([owned, granted, Run(8, 12, Token(0, 1), B, A)])}
+
+    assert (RingRuns(ring, (owned, granted)),) == statements_about(known, {X}, ())
+
+
 def test_only_the_promised_ballot_is_accepted() -> None:
     """Only the promised ballot is accepted. Both lower and higher ballots are declined."""
     one = promised(ME, HIGH)
@@ -202,6 +211,31 @@ def test_a_decision_admits_only_its_electors() -> None:
     assert replace(one, vote=chosen).complete().admitted
 
 
+def test_an_adopted_configuration_admits_its_electors() -> None:
+    """A new member that has missed the decision that made it an elector is admitted when it learns of it."""
+    assert NEWCOMER.adopt(replace(ME.config, number=1, electors=(A, B, D))).admitted
+
+
+def test_a_member_that_is_no_elector_stays_admitted() -> None:
+    """A decision does not revoke the admission of a member that it does not make an elector."""
+    assert accepted(NEWCOMER.admit()).complete().admitted
+
+
+def test_a_new_member_applies_its_vote_only_if_it_leads_to_the_decided_configuration() -> None:
+    """A member that is not admitted compares configurations, because others may have decided without it."""
+    one = accepted(NEWCOMER)
+    own, other = one.complete().config, one.config.after(replace(COMMAND, electors=(A,)))
+
+    assert [True, False, False] == [one.has_accepted(1, config) for config in (own, other, None)]
+    assert not NEWCOMER.leads_to(own)
+
+
+def test_a_repeated_admission_is_confirmed_during_a_ballot() -> None:
+    """An elector confirms a member of its roster during a ballot, and can still accept the proposal."""
+    for one in (promised(ME), accepted(ME)):
+        assert (one, True) == one.add_to_roster(C)
+
+
 def test_new_owners_are_on_the_roster() -> None:
     """New owners are put on the roster, so that the next decision asks them about their addresses."""
     one = accepted(ME)
@@ -241,6 +275,22 @@ def test_addresses_stay_withheld_until_the_decision() -> None:
 
     assert some == one.withheld
     assert () == one.adopt(replace(one.config, number=1)).withheld
+
+
+def test_listing_names_stops_an_elector_from_storing_more() -> None:
+    """An elector that has listed its names stores no more until the decision, even in a higher ballot."""
+    listed, _ = MAJORITY.promise(replace(prepare(LOW, X), names=True), ())
+
+    assert promised(MAJORITY).stores_names()
+    assert not listed.stores_names()
+    assert not promised(listed, HIGH).stores_names()
+    assert listed.adopt(replace(listed.config, number=1)).stores_names()
+
+
+def test_only_electors_that_decide_by_majority_store_names() -> None:
+    """Other members store no names, and neither do electors while decisions need all members."""
+    assert not replace(NEWCOMER, config=MAJORITY.config).stores_names()
+    assert not ME.stores_names()
 
 
 def test_only_the_proposer_declines_to_close_a_member_that_it_has_heard() -> None:

@@ -67,6 +67,32 @@ def test_any_labels_are_encoded_as_they_arrived(
     assert pack(unpack(packed)) == packed
 
 
+@pytest.mark.parametrize(
+    ("key", "value", "field"),
+    [
+        ("announcer-selector.0", "613D62", "announcer_selector"),
+        ("announcer-interfaces.0", b"eth0  eth1".hex(), "announcer_interfaces"),
+        ("fast-failover", "yes", "fast_failover"),
+    ],
+)
+def test_an_unexpected_label_affects_no_other_field(key: str, value: str, field: str) -> None:
+    """A label in another form stays a label, and the pool remains a restricted Service pool."""
+    settings = {name: it for name, it in EVERY_SERVICE_SETTING.items() if name != field}
+    pool = parse_pool(TABLE | settings | {"manual": True})
+    pool = replace(pool, labels=tuple(sorted((*pool.labels, (f"weaveipam.io/{key}", value)))))
+
+    assert unpack(pack(pool)) == pool
+
+
+@given(labels=LABELS, manual=st.booleans())
+def test_no_label_lifts_a_restriction(*, labels: dict[str, str], manual: bool) -> None:
+    """A restricted pool stays restricted, even if its mode cannot be read."""
+    labels["weaveipam.io/restricted"] = "true"
+    packed = replace(parse_pool(TABLE), labels=tuple(sorted(labels.items())), manual=manual)
+
+    assert unpack(packed).restricted
+
+
 @pytest.mark.parametrize("manual", [False, True])
 def test_earlier_releases_keep_pods_out_of_a_service_pool(*, manual: bool) -> None:
     """Every Service pool is encoded as manual, and its own `manual` survives an export as a label."""

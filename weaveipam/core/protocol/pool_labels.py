@@ -7,7 +7,7 @@ one. No other code sees a packed pool.
 
 Members compare digests of their encoded pools, so `pack` must restore exactly what `unpack` was given. A
 label therefore becomes a field only if that field would be written in the same way. Any other label, such as
-one with a value from a later release, stays among the pool's labels.
+one with a value from a later release, stays among the pool's labels, and affects no other field.
 """
 
 from __future__ import annotations
@@ -120,7 +120,7 @@ _FORMATS: Mapping[str, _Format] = {
     "announcer_selector": _text("weaveipam.io/announcer-selector"),
     "announcer_interfaces": _words("weaveipam.io/announcer-interfaces"),
 }
-"""The format of each field that is stored in labels. A new setting needs only a row here."""
+"""The format of each field that is stored in labels."""
 _SERVICE_FORMATS = {**_FORMATS, "manual": _switch(MANUAL_LABEL)}
 """
 The formats for a Service pool.
@@ -154,17 +154,34 @@ def unpack(packed: Pool) -> Pool:
     """Returns the pool for which `pack` returns `packed`."""
     if not packed.labels:
         return packed
-    fields, labels = split_labels(dict(packed.labels))
-    if not fields:
-        return packed
-    if "services" in fields:
-        fields = {"manual": False, "pod_selector": "", "service_selector": packed.pod_selector, **fields}
-    pool = replace(packed, labels=tuple(labels.items()), **fields)
-    return pool if pack(pool) == packed else packed
+    pool = packed
+    for name, form in _SERVICE_FORMATS.items():  # `services` is first, because `manual` depends on it
+        if name in _FORMATS or pool.services:
+            candidate = _with_field(pool, name, form)
+            if candidate is not pool and pack(candidate) == packed:
+                pool = candidate
+    return pool
+
+
+def _with_field(pool: Pool, name: str, form: _Format) -> Pool:
+    """Returns the pool with one field in place of its labels, or the same object if it has no such labels."""
+    labels = dict(pool.labels)
+    value = form.read(labels)
+    if value == _DEFAULTS[name]:
+        return pool
+    fields = {name: value}
+    if name == "services":
+        fields |= {"manual": False, "pod_selector": "", "service_selector": pool.pod_selector}
+    written = form.write(value)
+    return replace(pool, labels=tuple(label for label in pool.labels if label[0] not in written), **fields)
 
 
 def split_labels(labels: Mapping[str, str]) -> tuple[dict[str, Any], dict[str, str]]:
-    """Returns the fields that labels store, by name, and the remaining labels."""
+    """
+    Returns the fields that labels store, by name, and the remaining labels.
+
+    Unlike `unpack`, it accepts a label that `pack` would write differently, because it reads users' input.
+    """
     fields: dict[str, Any] = {}
     remaining = dict(labels)
     for name, form in (_SERVICE_FORMATS if _read_mode(labels) else _FORMATS).items():

@@ -4,15 +4,19 @@ Decides whether a client may have an address of a pool.
 Every component that allocates, reserves or withholds an address for a client calls `why_denied`: the daemon
 for pods, their gateways and API clients, and the controller for Services and machine claims. The rules that
 concern single addresses (`exclude`, `reserve`, `preallocate`, `limit`) and `disabled` are not decided here,
-because they do not depend on who the client is. The daemon that owns an address enforces them for all.
+because they do not depend on who the client is. `protocol.kept_out` lists the addresses that they concern.
 
 If a request does not include the labels of its pod or namespace, they are unknown rather than absent. A
 selector that needs an unknown label does not match, and the denial is then *pending*.
+
+The daemon caches verdicts under a key from `VerdictKeys`. If a rule reads a label or a name of the client
+other than through `_selectors`, add that label to `label_keys`, or one client gets the verdict of another.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Hashable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from enum import Enum, auto
 from functools import lru_cache
 from typing import NamedTuple
@@ -76,6 +80,9 @@ class Client(NamedTuple):
     """None for a client that runs on no node, which `node_selector` does not apply to."""
 
 
+_ANY_CLIENT = Client(Kind.OTHER, Labels({}), Labels({}))
+
+
 class Denial(NamedTuple):
     """The reason why a pool does not serve a client."""
 
@@ -100,6 +107,58 @@ def why_denied(pool: Pool, client: Client, specified: Specified) -> Denial | Non
 def has_selectors(pool: Pool) -> bool:
     """Returns whether a pool serves only certain nodes, namespaces, pods or Services."""
     return bool(pool.node_selector or pool.namespace_selector or pool.pod_selector or pool.service_selector)
+
+
+def label_keys(pool: Pool) -> frozenset[str]:
+    """
+    Returns the keys of the labels of a client and its namespace that `why_denied` reads for a pool.
+
+    Their names count as labels too: `NAMESPACE_LABEL`, `POD_NAMESPACE_LABEL` and `POD_NAME_LABEL`.
+    """
+    keys: set[str] = set()
+    for _, selector, _ in _selectors(pool, _ANY_CLIENT):
+        if not selector:
+            continue
+        with suppress(ValueError):  # such a selector matches no client, whatever its labels
+            keys.update(requirement.key for requirement in _parse_cached(selector).requirements)
+    return frozenset(keys)
+
+
+class VerdictKeys:
+    """Makes cache keys that two requests share only if `why_denied` treats them alike in some pools."""
+
+    def __init__(self, pools: Iterable[Pool]) -> None:
+        """`pools` may omit those that have no `label_keys`."""
+        self._read_for_pods: set[str] = set()
+        self._read_for_others: set[str] = set()
+        for pool in pools:
+            keys = label_keys(pool)
+            self._read_for_others |= keys
+            if not pool.holds_services:  # such a pool denies every pod before it reads a label
+                self._read_for_pods |= keys
+
+    def key_of(self, subject: Subject, node_labels: Mapping[str, str] | None) -> Hashable:
+        """Returns the key for the arguments of `request_client`. It omits what no rule reads."""
+        is_pod = bool(subject.name)
+        node = None if node_labels is None else frozenset(node_labels.items())
+        keys = self._read_for_pods if is_pod else self._read_for_others
+        if not keys:
+            return is_pod, node
+        return (
+            is_pod,
+            node,
+            _only(keys, subject.labels),
+            _only(keys, subject.namespace_labels),
+            subject.namespace if NAMESPACE_LABEL in keys or POD_NAMESPACE_LABEL in keys else "",
+            subject.name if POD_NAME_LABEL in keys else "",
+        )
+
+
+def _only(keys: set[str], labels: Iterable[tuple[str, str]] | None) -> Hashable:
+    """Returns the labels that have one of these keys, or None if the labels are unknown."""
+    if labels is None:
+        return None
+    return tuple([label for label in labels if label[0] in keys])
 
 
 def request_client(subject: Subject, node_labels: Mapping[str, str]) -> Client:

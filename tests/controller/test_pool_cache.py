@@ -8,7 +8,7 @@ from contextlib import aclosing
 from functools import partial
 from ipaddress import ip_address, ip_network
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import pytest
 
@@ -20,7 +20,9 @@ from support.manager import managing
 from weaveipam.client import internal_client
 from weaveipam.client.documents import Document
 from weaveipam.client.errors import RefusedError
+from weaveipam.client.responses import PoolChanges
 from weaveipam.client.results import Address, Allocation
+from weaveipam.controller.address_set import address_set
 from weaveipam.controller.log import Log
 from weaveipam.controller.manager import Controller
 from weaveipam.controller.pool_cache import RESYNC_S, PoolCache, refusal_of, user_of
@@ -84,6 +86,51 @@ async def test_a_reading_names_only_the_changes_of_others(tmp_path: Path) -> Non
             await counts.refresh()
             await counts.refresh()
             assert [["a", "b"], []] == heard[-2:]
+
+
+class LaterDaemon(internal_client.InternalClient):
+    """Reports the pool `later` with a setting that this release does not know."""
+
+    async def pool_changes(self, *arguments: Any, **options: Any) -> PoolChanges:
+        changes = await super().pool_changes(*arguments, **options)
+        for pool in changes["pools"]:
+            if pool["name"] == "later":
+                cast("dict[str, object]", pool["definition"])["new_rule"] = True
+        return changes
+
+
+@pytest.mark.slow
+async def test_a_pool_is_parsed_once_for_each_version(daemon: Daemon) -> None:
+    """A pool remains the same object until it changes, and what it keeps out follows the change."""
+    addresses = address_set(["10.3.0.8/30"])
+    async with aclosing(internal_client.InternalClient(str(daemon.socket))) as client:
+        pools = PoolCache(client, Clock(), Log(lambda _: None))
+        await pools.create({"name": "c", "network": "default", "ranges": ["10.3.0.0/24"]})
+        before = pools.get("c")
+        await pools.refresh()
+        assert before is not None
+        assert before is pools.get("c")
+        assert not pools.kept.within("default", addresses)
+
+        await pools.patch("c", {"reserve": ["10.3.0.9"]})
+        assert pools.kept.within("default", addresses) == address_set(["10.3.0.9"])
+
+        await pools.delete("c")
+        assert pools.get("c") is None
+
+
+@pytest.mark.slow
+async def test_a_pool_of_a_later_release_fails_only_its_readers(daemon: Daemon) -> None:
+    """The cache keeps its table and the other pools, but nobody chooses addresses by incomplete rules."""
+    daemon.ask("POST", "/v1/pools", {"name": "later", "ranges": ["10.3.0.0/24"]})
+    async with aclosing(LaterDaemon(str(daemon.socket))) as client:
+        pools = PoolCache(client, Clock(), Log(lambda _: None))
+        await pools.refresh()
+
+    assert "new_rule" in pools.tables["later"]
+    assert pools.get("pods") is not None
+    with pytest.raises(ValueError, match="new_rule"):
+        pools.kept.within("default", address_set(["10.3.0.8/30"]))
 
 
 @pytest.mark.slow

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from ring.address import Family, Range, format_ranges, meeting, parse_range, subtract, union
 from weaveipam.config.range_drafts import written_of
+from weaveipam.core.protocol.kept_out import kept_out
 from weaveipam.core.protocol.values import Pool, PoolRange
 from weaveipam.core.protocol.wording import listed
 
@@ -28,8 +29,8 @@ def freed_addresses(before: Pool, after: Pool, draining: Iterable[str] = ()) -> 
         old = [part for part in before.ranges if part.family is family]
         excluded = union(addresses for part in old for addresses in _excluded(part))
         reserved = subtract((addresses for part in old for addresses in written_of(part).reserve), excluded)
-        for option, kept_out in zip(freed, (excluded, reserved), strict=True):
-            freed[option] += format_ranges(family, [it for each in kept_out for it in meeting(dynamic, each)])
+        for option, kept in zip(freed, (excluded, reserved), strict=True):
+            freed[option] += format_ranges(family, [it for each in kept for it in meeting(dynamic, each)])
     texts = [text for each in freed.values() for text in each]
     if not texts:
         return ""
@@ -51,10 +52,10 @@ def _excluded(part: PoolRange) -> Iterator[Range]:
 def _dynamic(pool: Pool, family: Family) -> tuple[Range, ...]:
     """Returns the addresses that any client can get, now or after the pool's `limit` was raised."""
     parts = [part for part in pool.ranges if part.family is family]
-    kept_out = [Range(at, at + 1) for _, of_family, at in pool.preallocations if of_family is family]
-    for part in parts:
-        kept_out += (*subtract(part.excluded, part.beyond_limit), *part.reserved, *written_of(part).reserve)
-    return subtract((part.range for part in parts), kept_out)
+    kept = kept_out(pool, family)
+    excluded = subtract(kept.excluded, (addresses for part in parts for addresses in part.beyond_limit))
+    written = (addresses for part in parts for addresses in written_of(part).reserve)
+    return subtract((part.range for part in parts), (*excluded, *kept.on_request, *written))
 
 
 def _of_family(ranges: Iterable[tuple[Family, Range]], family: Family) -> list[Range]:

@@ -5,10 +5,13 @@ The cache long-polls the daemon for its next event, and then fetches the pools t
 emits an event when a pool changes, and when a member joins, fails, leaves or is removed. New electors and
 automatically created pools cause no event, so the cache also refreshes periodically.
 
-A pool is represented by its *table*, a dictionary with the same keys as a `[[pool]]` table in the
-configuration file. The cache also tracks two kinds of addresses that a pool does not allocate: those that are
-*draining*, and will be removed once they are unused, and those that are *held* until a restore from a backup
-has allocated them to their previous users.
+Code that reads a pool's rules uses `PoolCache.get`, which parses each version of a pool only once. Code that
+edits a pool uses its *table*, a dictionary with the same keys as a `[[pool]]` table in the configuration
+file. Only the table has the settings of a later release, which an edit must not drop.
+
+The cache also tracks two kinds of addresses that a pool does not allocate: those that are *draining*, and
+will be removed once they are unused, and those that are *held* until a restore from a backup has allocated
+them to their previous users.
 """
 
 from __future__ import annotations
@@ -23,16 +26,18 @@ from weaveipam.client.documents import ALL_POOLS, Document
 from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.client.internal_client import InternalClient
 from weaveipam.client.responses import PoolChanges
-from weaveipam.client.results import Allocation, Pool, plain
+from weaveipam.client.results import Allocation, plain
+from weaveipam.client.results import Pool as PoolResult
 from weaveipam.config.pool_definition import PoolDefinition, RangeDefinition, holds_services
 from weaveipam.config.pool_printer import for_any_daemon, from_any_daemon
+from weaveipam.config.pools import parse_pool
 from weaveipam.config.ranges import RANGE_SETTING_KEYS
 from weaveipam.controller.address_set import AddressSet, address_set, union_of
 from weaveipam.controller.log import Log
 from weaveipam.controller.pools.kept_addresses import KeptAddresses
-from weaveipam.controller.pools.spec import camel, usable_in
+from weaveipam.controller.pools.spec import camel, network_of_pool, usable_in
 from weaveipam.core.protocol.keys import IDLE_NAME_PREFIX
-from weaveipam.core.protocol.values import DEFAULT_NETWORK
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool
 from weaveipam.integrations.nephio.names import MANAGED
 from weaveipam.kube.events import Event
 from weaveipam.kube.objects import Condition
@@ -77,7 +82,9 @@ class PoolCache:
         """The number of live members, and the number of known members."""
         self.tables: dict[str, PoolDefinition] = {}
         """The table of each pool, by name. A table remains the same object until its pool changes."""
-        self.kept = KeptAddresses(self.tables)
+        self._pools: dict[str, Pool] = {}
+        """The pools that have been read since their tables last changed."""
+        self.kept = KeptAddresses(lambda network: filter(None, map(self.get, self.names_in(network))))
         self.range_lock = asyncio.Lock()
         """
         The lock to hold from reading the pools until ranges that depend on them have been written.
@@ -134,6 +141,21 @@ class PoolCache:
             yield
         finally:
             self._subscribers.remove(changed)
+
+    def get(self, name: str) -> Pool | None:
+        """
+        Returns a pool, or None if it does not exist.
+
+        Raises:
+            ValueError: the pool has a setting of a later release, so its rules are unknown.
+        """
+        if name in self.tables and name not in self._pools:
+            self._pools[name] = parse_pool(self.tables[name])
+        return self._pools.get(name)
+
+    def names_in(self, network: str) -> list[str]:
+        """Returns the names of a network's pools."""
+        return [name for name, table in self.tables.items() if network_of_pool(table) == network]
 
     def stretched(self, interval_s: float) -> float:
         """Returns the interval for work that involves every member, which is longer in a large cluster."""
@@ -280,7 +302,7 @@ class PoolCache:
         """Returns the timeout for a change that removes addresses from a pool, and so needs their owners."""
         return UNREACHABLE_TIMEOUT_S if name in self._unreachable else CONSENSUS_TIMEOUT_S
 
-    def _cache_write_result(self, name: str, pool: Pool | None) -> None:
+    def _cache_write_result(self, name: str, pool: PoolResult | None) -> None:
         """Caches the result of a write, which a concurrent refresh may already have seen."""
         self._written_during_refresh.add(name)
         self._unconfirmed.add(name)
@@ -293,6 +315,7 @@ class PoolCache:
         table = table and from_any_daemon(table)
         if table == self.tables.get(name):
             return False
+        self._pools.pop(name, None)
         self.kept.forget(name)
         if table is None:
             del self.tables[name]

@@ -41,6 +41,7 @@ from weaveipam.core.gossip.members import Members
 from weaveipam.core.gossip.versions import Versions
 from weaveipam.core.node.anti_entropy import AntiEntropy
 from weaveipam.core.node.catch_up import CatchUp
+from weaveipam.core.protocol.kept_out import kept_out
 from weaveipam.core.replication.comparison import Comparison
 from weaveipam.core.replication.name_claims import NameClaims
 from weaveipam.core.replication.nameless_records import NamelessRecords
@@ -554,7 +555,7 @@ DEFECTS = (
     defect(
         "reserved-for-anybody",
         "Reserved addresses are given to requests that do not name them.",
-        Mutation(Pools._add_pool, "addresses.reserved", "()"),
+        Mutation(kept_out, "part.reserved", "()"),
         caught_by="policies",
         seed=1,
     ),

@@ -250,8 +250,8 @@ class ClaimReconciler:
     async def _warn_if_restricted(self, claim: Object, address: Object, pool: ClaimPool) -> None:
         namespace = self._namespaces.get(("", claim["metadata"]["namespace"]))
         labels = namespace["metadata"]["labels"] if namespace else None
-        ip, tables = self._addresses.ip_of(address), self._manager.pools.tables.values()
-        if warning := restriction_warning(claim, ip, pool.network, tables, labels):
+        ip = self._addresses.ip_of(address)
+        if warning := restriction_warning(claim, ip, pool.network, self._manager.pools, labels):
             await self._manager.recorder.record(self._form.claims, claim, warning)
 
     async def _drop_outdated_leftover(self, claim: Object, pool: ClaimPool) -> ClaimFailure | None:

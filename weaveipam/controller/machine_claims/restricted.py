@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
 
-from weaveipam.config.pool_definition import PoolDefinition
-from weaveipam.config.pools import parse_pool
-from weaveipam.controller.address_set import AddressSet
 from weaveipam.controller.free_list import AddressRange
-from weaveipam.controller.pools.spec import addresses_in, network_of_pool
+from weaveipam.controller.pool_cache import PoolCache
 from weaveipam.core.access import Client, Kind, Labels, Specified, labels_of_namespace, why_denied
+from weaveipam.core.protocol.values import Pool
 from weaveipam.kube.client import Object
 from weaveipam.kube.events import Event
 
@@ -18,7 +17,7 @@ def restriction_warning(
     claim: Object,
     ip: AddressRange,
     network: str,
-    tables: Iterable[PoolDefinition],
+    pools: PoolCache,
     namespace: Mapping[str, str] | None,
 ) -> Event | None:
     """
@@ -28,22 +27,28 @@ def restriction_warning(
         claim: The claim.
         ip: Its address.
         network: The daemons' network of the claim's pool.
-        tables: The definitions of the daemons' pools.
+        pools: The daemons' pools.
         namespace: The labels of the claim's namespace, or None if they are unknown.
     """
     metadata = claim["metadata"]
     own = Labels(metadata.get("labels") or {})
     client = Client(Kind.MACHINE, labels_of_namespace(metadata["namespace"], namespace), own)
-    address = AddressSet.of(ip.family, ip.addresses)
-    restricted = (table for table in tables if table.get("restricted") and network_of_pool(table) == network)
-    for table in restricted:
-        if not addresses_in([table]) & address:
+    for pool in _restricted_pools(pools, network):
+        if pool.range_with(ip.family, ip.addresses.start) is None:
             continue
-        denial = why_denied(parse_pool(table), client, Specified.POOL)
+        denial = why_denied(pool, client, Specified.POOL)
         if denial and not denial.is_pending:
             message = (
-                f"{ip} is in pool {table['name']}, which {denial.why}. Claims are not restricted, so this "
+                f"{ip} is in pool {pool.name}, which {denial.why}. Claims are not restricted, so this "
                 "one keeps the address. To prevent that, remove the range from the claim's pool"
             )
             return Event("PoolRestricted", message)
     return None
+
+
+def _restricted_pools(pools: PoolCache, network: str) -> Iterator[Pool]:
+    """Yields the restricted pools of a network, except those whose rules are unknown."""
+    for name in pools.names_in(network):
+        with suppress(ValueError):  # a missing warning must not delay the claim
+            if (pool := pools.get(name)) and pool.restricted:
+                yield pool

@@ -19,6 +19,7 @@ from weaveipam.config.pool_warnings import ignored_settings, node_in_pool
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.address_set import AddressSet, texts_of
 from weaveipam.controller.manager import Controller
+from weaveipam.controller.pool_cache import PoolCache
 from weaveipam.controller.pools.config_plan import Drain, Plan, plan
 from weaveipam.controller.pools.config_state import ConfigState
 from weaveipam.controller.pools.precedence import Precedence, is_generated
@@ -161,7 +162,7 @@ class ConfigSync:
         if any(map(self._is_edited, names)):
             raise RetryError  # the pending edit would later overwrite all of the pool's settings
         plans = {name: plan_of(name) for name in names}
-        _check_plans(self._pools.tables, plans)
+        _check_plans(self._pools, plans)
         if self._pod_network:
             _check_pod_pool_remains(self._pools.tables, plans)
         conditions, problems, may_drain = {}, [], True
@@ -189,8 +190,8 @@ class ConfigSync:
         self, item: Object, state: ConfigState, name: str, pool_plan: Plan, wanted: PoolDefinition
     ) -> None:
         """Applies the first step of a plan, which does not have to wait for a range to drain."""
-        current = self._pools.tables.get(name)
-        if pool_plan.now and not (current and is_same(pool_plan.now, parse_pool(current), exactly=True)):
+        current, pool = self._pools.tables.get(name), self._pools.get(name)
+        if pool_plan.now and not (pool and is_same(pool_plan.now, pool, exactly=True)):
             earlier = state.drains.get(name, Drain())
             # Save the drain state first, so that the next leader can undo the change if this leader stops
             # halfway.
@@ -232,12 +233,11 @@ class ConfigSync:
         await self._manager.recorder.record(CONFIG_MAPS, item, event)
 
 
-def _check_plans(tables: Mapping[str, PoolDefinition], plans: Mapping[str, Plan]) -> None:
+def _check_plans(cache: PoolCache, plans: Mapping[str, Plan]) -> None:
     """Raises ConfigError if a plan is invalid, clashes with another pool, or reverts to the default range."""
     # Generated pools give way, or `Precedence` explains why they cannot.
-    pools = {
-        name: parse_pool(table) for name, table in tables.items() if name in plans or not is_generated(table)
-    }
+    names = (name for name, table in cache.tables.items() if name in plans or not is_generated(table))
+    pools = {pool.name: pool for pool in map(cache.get, names) if pool}
     for name, pool_plan in plans.items():
         try:
             if pool_plan.now:

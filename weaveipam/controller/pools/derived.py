@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Literal
 
-from ring.address import format_address, format_range, meeting, parse_range, subtract
+from ring.address import Family, format_address, format_range, meeting, parse_range
 from weaveipam.config.pool_definition import (
     ADDRESS_LISTS,
     PoolDefinition,
@@ -25,7 +25,8 @@ from weaveipam.config.pool_definition import (
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.range_drafts import link_of, written_of
 from weaveipam.controller.address_set import AddressSet, address_set, texts_of, union_of
-from weaveipam.core.protocol.values import NAD_NAMESPACE_LABEL
+from weaveipam.core.protocol.kept_out import kept_out
+from weaveipam.core.protocol.values import NAD_NAMESPACE_LABEL, Pool
 
 KEEP_LABEL = "weaveipam.io/keep"
 """A pool label. If it is `true`, the controller never removes addresses from the derived pool."""
@@ -62,33 +63,24 @@ def may_shrink(table: PoolDefinition) -> bool:
     )
 
 
-def withheld_addresses(table: PoolDefinition, reservations: AddressSet) -> AddressSet:
+def withheld_addresses(pool: Pool, reservations: AddressSet) -> AddressSet:
     """
     Returns the addresses that an operator has excluded, reserved or preallocated, and the pool's gateways.
 
     `reservations` contains the addresses of WeaveReservations. They do not count as reserved here, because a
     WeaveReservation still applies if its addresses leave the pool and are added again.
     """
-    entries = range_tables(table["ranges"])
-    excluded, reserved = (
-        address_set(text for entry in entries for text in entry.get(key, ())) for key in ADDRESS_LISTS
-    )
-    pool = parse_pool(table)
-    single_addresses = [
-        (preallocation.family, preallocation.address) for preallocation in pool.preallocations
-    ]
-    single_addresses += [(part.family, part.gateway) for part in pool.ranges if part.gateway is not None]
-    return union_of(
-        excluded,
-        reserved - reservations,
-        address_set(format_address(*single) for single in single_addresses),
-    )
+    excluded = union_of(*({part.family: written_of(part).exclude} for part in pool.ranges))
+    reserved = union_of(*({part.family: written_of(part).reserve} for part in pool.ranges))
+    by_family = ((family, kept_out(pool, family)) for family in Family)
+    assigned = {family: (*kept.gateways, *kept.preallocated) for family, kept in by_family}
+    return union_of(excluded, reserved - reservations, assigned)
 
 
-def assignable_in(table: PoolDefinition) -> AddressSet:
+def assignable_in(pool: Pool) -> AddressSet:
     """Returns the addresses of a pool that can be allocated, including the reserved ones."""
-    parts = parse_pool(table).ranges
-    return union_of(*({part.family: subtract([part.range], part.excluded)} for part in parts))
+    addresses = union_of(*({part.family: [part.range]} for part in pool.ranges))
+    return addresses - AddressSet({family: kept_out(pool, family).excluded for family in Family})
 
 
 def has_link_settings(table: PoolDefinition) -> bool:

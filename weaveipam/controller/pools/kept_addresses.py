@@ -7,14 +7,13 @@ daemons therefore cannot tell that the choice was automatic, and the controllers
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from ring.address import Range
-from weaveipam.config.pool_definition import PoolDefinition
-from weaveipam.config.pools import parse_pool
+from ring.address import Family
 from weaveipam.controller.address_set import AddressSet, union_of
-from weaveipam.controller.pools.spec import addresses_in, network_of_pool
+from weaveipam.core.protocol.kept_out import kept_out
+from weaveipam.core.protocol.values import Pool
 
 
 class _Kept(NamedTuple):
@@ -25,10 +24,11 @@ class _Kept(NamedTuple):
 
 
 class KeptAddresses:
-    """A view of some pools' tables, by name. Call `forget` whenever one of them changes."""
+    """Combines what the pools of a network keep out. Call `forget` whenever a pool changes."""
 
-    def __init__(self, tables: Mapping[str, PoolDefinition]) -> None:
-        self._tables = tables
+    def __init__(self, pools_in: Callable[[str], Iterable[Pool]]) -> None:
+        self._pools_in = pools_in
+        """Returns the pools of a network."""
         self._by_pool: dict[str, _Kept] = {}
         self._by_network: dict[str, _Kept] = {}
 
@@ -50,24 +50,20 @@ class KeptAddresses:
 
     def _in_network(self, network: str) -> _Kept:
         if network not in self._by_network:
-            names = [name for name, table in self._tables.items() if network_of_pool(table) == network]
-            self._by_pool |= {
-                name: _kept_by(self._tables[name]) for name in names if name not in self._by_pool
-            }
+            pools = [self._of_pool(pool) for pool in self._pools_in(network)]
             self._by_network[network] = _Kept(
-                union_of(*(self._by_pool[name].reserved for name in names)),
-                union_of(*(self._by_pool[name].assigned for name in names)),
-                union_of(*(self._by_pool[name].disabled for name in names)),
+                union_of(*(kept.reserved for kept in pools)),
+                union_of(*(kept.assigned for kept in pools)),
+                union_of(*(kept.disabled for kept in pools)),
             )
         return self._by_network[network]
 
-
-def _kept_by(table: PoolDefinition) -> _Kept:
-    pool = parse_pool(table)
-    assigned = [(entry.family, entry.address) for entry in pool.preallocations]
-    assigned += [(part.family, part.gateway) for part in pool.ranges if part.gateway is not None]
-    return _Kept(
-        union_of(*(AddressSet.of(part.family, it) for part in pool.ranges for it in part.reserved)),
-        union_of(*(AddressSet.of(family, Range(address, address + 1)) for family, address in assigned)),
-        addresses_in([table]) if pool.disabled else AddressSet(),
-    )
+    def _of_pool(self, pool: Pool) -> _Kept:
+        if pool.name not in self._by_pool:
+            by_family = [(family, kept_out(pool, family)) for family in Family]
+            self._by_pool[pool.name] = _Kept(
+                AddressSet({family: kept.reserved for family, kept in by_family}),
+                union_of({family: (*kept.gateways, *kept.preallocated) for family, kept in by_family}),
+                union_of(*({part.family: [part.range]} for part in pool.ranges if pool.disabled)),
+            )
+        return self._by_pool[pool.name]

@@ -122,7 +122,8 @@ class Precedence:
         if is_generated(wanted) or not any(map(is_generated, others)):
             return []
         try:
-            pool = apply_replacement(parse_pool(current), wanted) if current else parse_pool(wanted)
+            before = self._pools.get(name)
+            pool = apply_replacement(before, wanted) if before else parse_pool(wanted)
         except ValueError:
             return []
         added = addresses_in([wanted])
@@ -131,7 +132,8 @@ class Precedence:
         if not added:
             return []
         overlaps = [(table, common) for table in others if (common := addresses_in([table]) & added)]
-        if clashes([pool, *(parse_pool(table) for table, _ in overlaps if not is_generated(table))]):
+        fixed = (self._pools.get(table["name"]) for table, _ in overlaps if not is_generated(table))
+        if clashes([pool, *filter(None, fixed)]):
             return []
         return [(table, common) for table, common in overlaps if is_generated(table)]
 
@@ -143,7 +145,8 @@ class Precedence:
                 f"and does not shrink, because it has the label {KEEP_LABEL} or a setting that limits its "
                 "use. Choose another range, or remove the addresses from that pool's WeavePool"
             )
-        if withheld := withheld_addresses(table, self._reserved.in_network(network)) & addresses:
+        pool = self._pools.get(table["name"])
+        if pool and (withheld := withheld_addresses(pool, self._reserved.in_network(network)) & addresses):
             return (
                 f"and keeps {listed(texts_of(withheld))} out of allocation. Choose another range, or replace "
                 "that setting with a WeaveReservation"

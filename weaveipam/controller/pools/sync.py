@@ -145,6 +145,7 @@ class PoolSync:
         table = self._pools.tables.get(pool)
         if table is not None and self._synced.get(key) == (_revision_of(item), table, reserved):
             return item
+        current = self._pools.get(pool)
         # Pool to spec. The pool has the most recent change if the spec has already been applied, or if the
         # pool has changed since the spec was rejected.
         is_pool_newer = was_applied(item) or self.refused.get(key, table) is not table
@@ -165,7 +166,7 @@ class PoolSync:
             # Record the drain first, so that the next leader continues it if this leader stops halfway.
             item = await self._record_draining(item, {*_draining_ranges(item), *drain_plan.drain.ranges})
         next_table = drain_plan.now if drain_plan else wanted
-        if table is None or not is_same(next_table, parse_pool(table), exactly=self.is_edited(item)):
+        if not (table and current and is_same(next_table, current, exactly=self.is_edited(item))):
             # Record both the old and the new reservations before changing the pool, so that neither is
             # mistaken for the pool's own `reserve`.
             item = await self.note_reserved(item, (*status_of(item).get("reserved", ()), *reserved))

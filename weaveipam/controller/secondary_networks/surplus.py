@@ -35,6 +35,7 @@ from weaveipam.controller.secondary_networks.nads import (
 )
 from weaveipam.controller.secondary_networks.static_ips import StaticIp
 from weaveipam.core.protocol.keys import GATEWAY
+from weaveipam.core.protocol.values import Pool
 from weaveipam.core.protocol.wording import listed
 from weaveipam.kube.events import Event
 from weaveipam.kube.workqueue import Result
@@ -94,40 +95,41 @@ class SurplusCollector:
             addresses = nad.addresses
             if nad.is_rangeless:
                 addresses = address_set(map(str, static_ips.get(str(nad), ())))
-            for pool in layout.pools_in(layout.network_of(nad), addresses):
-                needed[pool["name"]].append(addresses)
+            for table in layout.pools_in(layout.network_of(nad), addresses):
+                needed[table["name"]].append(addresses)
         named = {name for nad in layout.nads for name in nad.ipam.pools}
         surplus: dict[str, AddressSet] = {}
-        for name, pool in layout.pools.items():
-            if name in named or not may_shrink(pool):
+        for name, table in layout.pools.items():
+            if name in named or not may_shrink(table):
                 continue
-            remaining = addresses_in([pool]) - union_of(*needed[name])
+            remaining = addresses_in([table]) - union_of(*needed[name])
             if (
                 remaining
+                and (pool := self._manager.pools.get(name))
                 and (remaining := remaining - self._withheld_addresses(pool))
-                and (remaining := self._keep_one_address(pool, remaining))
+                and (remaining := self._keep_one_address(table, pool, remaining))
             ):
                 surplus[name] = remaining
         return surplus
 
-    def _keep_one_address(self, pool: PoolDefinition, surplus: AddressSet) -> AddressSet:
+    def _keep_one_address(self, table: PoolDefinition, pool: Pool, surplus: AddressSet) -> AddressSet:
         """
         Returns the surplus, minus one usable address if the pool would otherwise have none left.
 
         This applies only to a pool that must not be deleted, because it has settings that would be lost.
         """
         # An imported pool must stay, because its label records which whereabouts entries were released.
-        must_stay = has_link_settings(pool) or (self._has_whereabouts and bool(imported_subnet(pool)))
+        must_stay = has_link_settings(table) or (self._has_whereabouts and bool(imported_subnet(table)))
         usable = assignable_in(pool)
-        must_stay = must_stay or bool(self._withheld_addresses(pool) & addresses_in([pool]))
+        must_stay = must_stay or bool(self._withheld_addresses(pool) & addresses_in([table]))
         if not must_stay or not usable or usable - surplus:
             return surplus
         family = min(usable)
         first = usable[family][0].start
         return surplus - AddressSet.of(family, Range(first, first + 1))
 
-    def _withheld_addresses(self, pool: PoolDefinition) -> AddressSet:
-        return withheld_addresses(pool, self._cluster.reserved.in_network(network_of_pool(pool)))
+    def _withheld_addresses(self, pool: Pool) -> AddressSet:
+        return withheld_addresses(pool, self._cluster.reserved.in_network(pool.network))
 
     async def _confirm_surplus(self) -> dict[str, AddressSet]:
         """Recomputes the surplus from a fresh list of NADs, because a cache cannot tell that it is stale."""
@@ -184,7 +186,8 @@ class SurplusCollector:
             if (
                 pool is None
                 or not may_shrink(pool)
-                or not (addresses := addresses - self._withheld_addresses(pool))
+                or not (parsed := pools.get(name))
+                or not (addresses := addresses - self._withheld_addresses(parsed))
             ):
                 return
             remaining = addresses_in([pool]) - addresses

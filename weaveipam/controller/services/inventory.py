@@ -12,7 +12,6 @@ from functools import partial
 
 from weaveipam.client.responses import Member
 from weaveipam.config.pool_definition import PoolDefinition
-from weaveipam.config.pools import parse_pool
 from weaveipam.controller.manager import Controller
 from weaveipam.controller.pools.reserved_addresses import ReservedAddresses
 from weaveipam.controller.pools.spec import addresses_in
@@ -160,9 +159,10 @@ class Inventory:
         if table is not None and name not in self._sources:
             is_usable = table.get("network", DEFAULT_NETWORK) == DEFAULT_NETWORK
             is_usable &= MANAGED_BY_LABEL not in table.get("labels", ())
+            pool = self._pools.get(name) if is_usable else None
             # The daemons know no WeaveReservations, so ranges that a command adds are not reserved at first.
-            pool = parse_pool(self._reserved.added_to(table)) if is_usable else None
-            self._sources[name] = source_from_pool(pool, self._pools.draining(name)) if pool else None
+            reserved, draining = self._reserved.in_network(DEFAULT_NETWORK), self._pools.draining(name)
+            self._sources[name] = source_from_pool(pool, draining, reserved) if pool else None
         return self._sources.get(name)
 
     def _rebuild(self) -> None:

@@ -16,6 +16,7 @@ from typing import Any, Literal, NamedTuple, cast
 from ring.address import Family, Range, format_range, meeting, parse_address, parse_range, subtract
 from weaveipam.controller.address_set import AddressSet, union_of
 from weaveipam.controller.free_list import AddressRange, FreeList, Span
+from weaveipam.core.protocol.kept_out import kept_out
 from weaveipam.core.protocol.values import Pool
 from weaveipam.kube.client import Object
 from weaveipam.kube.service_status import Announced, Announcers, Mode
@@ -156,19 +157,23 @@ class AddressSource:
         )
 
 
-def source_from_pool(pool: Pool, draining: AddressSet | None = None) -> AddressSource:
-    """Converts a pool into a source. `draining` has the addresses that are being removed from the pool."""
+def source_from_pool(
+    pool: Pool, draining: AddressSet | None = None, reservations: AddressSet | None = None
+) -> AddressSource:
+    """
+    Converts a pool into a source.
+
+    Args:
+        pool: The pool.
+        draining: The addresses that are being removed from the pool.
+        reservations: The addresses of WeaveReservations, whether or not the pool reserves them yet.
+    """
     subranges = []
     for entry in pool.ranges:
         family, text = entry.family, format_range(entry.family, entry.range)
-        preallocated = [
-            Range(preallocation.address, preallocation.address + 1)
-            for preallocation in pool.preallocations
-            if preallocation.family is family
-        ]
-        usable = subtract((entry.range,), entry.excluded)
-        if entry.gateway is not None:
-            usable = subtract(usable, (Range(entry.gateway, entry.gateway + 1),))
+        kept = kept_out(pool, family, [entry])
+        usable = subtract((entry.range,), (*kept.excluded, *kept.gateways))
+        reserved = (*kept.on_request, *meeting((reservations or AddressSet()).get(family, ()), entry.range))
         first = AddressRange(family, entry.range).address
         # If the range is a whole CIDR, its prefix length gives only the pool's size, not the subnet.
         is_subnet_known = 1 << (family.bits - entry.prefix_length) > entry.range.size
@@ -177,9 +182,7 @@ def source_from_pool(pool: Pool, draining: AddressSet | None = None) -> AddressS
             if is_subnet_known
             else ""
         )
-        subranges.append(
-            Subrange(family, usable, text=text, subnet=subnet, reserved=(*entry.reserved, *preallocated))
-        )
+        subranges.append(Subrange(family, usable, text=text, subnet=subnet, reserved=reserved))
     return AddressSource(
         kind="pool",
         name=pool.name,

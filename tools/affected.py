@@ -16,6 +16,7 @@ import subprocess
 import sys
 from collections.abc import Collection, Iterator, Mapping
 from fnmatch import fnmatch
+from functools import cache
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
@@ -24,14 +25,16 @@ ALWAYS = ("tests/architecture/", "tests/tools/")
 USERS_MAX = 12
 """The most test files that are selected because they use one changed file. Some modules have hundreds."""
 _SUPPORT = "tests/lib/"
+_PACKAGES = ("cni", "ring", "simulations", "tools", "weaveipam")
 
 
 def nearby_tests(changed: Collection[str]) -> list[str]:
     """
     Returns the test files whose quick tests run for some changed or deleted files.
 
-    These are the tests in each file's directory under `tests`, and those that import it or read it. All paths
-    are relative to the checkout.
+    These are the tests in each file's directory under `tests`, and those that import it or read it. A module
+    that has no test file of its name also selects those of the modules that import it. All paths are relative
+    to the checkout.
     """
     if not changed:
         return []
@@ -39,7 +42,7 @@ def nearby_tests(changed: Collection[str]) -> list[str]:
     selected = {test for test in texts if test.startswith(ALWAYS)}
     selected.update(own_tests(changed))
     for path in changed:
-        selected.update(_neighbours(path), _sample(_users(path, texts)))
+        selected.update(_neighbours(path), _sample(_users(path, texts)), _sample(_importers_tests(path)))
     return sorted(selected)
 
 
@@ -56,6 +59,30 @@ def _own_test(path: str) -> str | None:
         if (ROOT / test).exists():
             return str(test)
     return None
+
+
+def _importers_tests(path: str) -> list[str]:
+    """
+    Returns the test files that are named after the closest importers of a module that has none of its own.
+
+    The search continues through importers that have no such file either.
+    """
+    if not path.endswith(".py") or Path(path).parts[0] not in _PACKAGES or _own_test(path):
+        return []
+    seen, modules = {path}, {path}
+    while modules:
+        modules = {importer for module in modules for importer in _users(module, _sources())} - seen
+        if tests := own_tests(modules):
+            return tests
+        seen |= modules
+    return []
+
+
+@cache
+def _sources() -> dict[str, str]:
+    """Returns the text of each module outside `tests`, by path."""
+    paths = (path for package in _PACKAGES for path in (ROOT / package).rglob("*.py"))
+    return {str(path.relative_to(ROOT)): path.read_text() for path in paths}
 
 
 def _is_test(path: str) -> bool:
@@ -79,7 +106,7 @@ def _neighbours(path: str) -> list[str]:
 
 
 def _users(path: str, texts: Mapping[str, str]) -> list[str]:
-    """Returns the tests that import a module, or that contain the name of a page of the manual."""
+    """Returns those of `texts` that import a module, or that contain the name of a page of the manual."""
     if path.endswith(".py"):
         pattern = _import_pattern(path)
     elif path == "README.md" or fnmatch(path, "docs/*.md"):

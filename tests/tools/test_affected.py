@@ -23,6 +23,10 @@ ALL = {str(path.relative_to(ROOT)) for path in (ROOT / "tests").rglob("test_*.py
         ),
         pytest.param("cni/native/veth.c", "cni/test_shim", id="parent of a missing mirror"),
         pytest.param("weaveipam/routing/check/findings.py", "routing/services/test_calico", id="importer"),
+        pytest.param("weaveipam/core/access.py", "core/requests/test_query_cache", id="rules of access"),
+        pytest.param(
+            "weaveipam/core/protocol/kept_out.py", "controller/pools/test_derived", id="no own test"
+        ),
         pytest.param("docs/python.md", "client/test_public_api", id="reader of a page"),
         pytest.param("tests/ring/test_space.py", "ring/test_space", id="test"),
         pytest.param("tests/cni/conftest.py", "cni/test_shim", id="fixture"),

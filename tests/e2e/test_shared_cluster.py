@@ -1,8 +1,9 @@
 """
 The page "Share a cluster between teams", against a real daemon, API server and controller.
 
-Each cell of its table becomes several trials. A trial has its own two addresses, and a rule that guards the
-higher one. Its clients try to get that address. The trials of a column run together, step by step.
+Each cell of its table becomes several trials. A trial has its own two addresses, and a rule that guards one
+or both. Its clients try to get them, and must get exactly those that the table allows. The trials of a column
+run together, step by step.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -22,7 +24,17 @@ import yaml
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.pod_cluster import PodCluster
 from simulations.testbeds.waiting import async_wait_until
-from support.client_kinds import CLIENTS, STATIC, TENANT, ClientKind, Lot, Request, Rig
+from support.client_kinds import (
+    AUTOMATIC,
+    CLIENTS,
+    STATIC,
+    TENANT,
+    Attachments,
+    ClientKind,
+    Lot,
+    Request,
+    Rig,
+)
 from weaveipam.controller.pools.deletion import POOLS
 from weaveipam.controller.pools.reservations import RESERVATIONS
 from weaveipam.controller.services.service import ADDRESSES, FOREIGN_ADDRESSES
@@ -41,8 +53,10 @@ COLUMNS = _HEADER[2:]
 
 NO_RULE, GATEWAY, RESERVATION = "no rule", "`gateway`", "WeaveReservation"
 SELECTORS, RESTRICTED = "selectors", "selectors with `restricted`"
+DEFAULT_GATEWAY = "the default gateway of a pod pool that reserves the whole range"
+OWN_RANGE_COLUMNS = ("Service group", "Machine claim")
+"""The clients that ignore `reserve` if it has their whole range, according to the table's first note."""
 ONLY_WARNS = "no ²"
-OTHER_TEAM = {"namespaceSelector": "kubernetes.io/metadata.name=shop"}
 RULES: dict[str, Callable[[str], Object]] = {
     NO_RULE: lambda _: {},
     "`exclude`": lambda address: {"exclude": [address]},
@@ -53,10 +67,15 @@ RULES: dict[str, Callable[[str], Object]] = {
     "`reserve`": lambda address: {"reserve": [address]},
     RESERVATION: lambda _: {},
     "`manual`": lambda _: {"manual": True},
-    SELECTORS: lambda _: OTHER_TEAM,
-    RESTRICTED: lambda _: {**OTHER_TEAM, "restricted": True},
+    SELECTORS: lambda _: {},
+    RESTRICTED: lambda _: {"restricted": True},
 }
-"""The settings of a WeavePool with which each rule guards an address."""
+"""The settings of a WeavePool with which each rule guards an address. `Trial.selectors` adds to them."""
+ADDRESS_RULES = ("`exclude`", GATEWAY, "`preallocate`, for other names", "`reserve`", RESERVATION)
+"""The rules that can guard any single address. `limit` guards the higher one, and the others guard both."""
+
+OTHER_NAMESPACE, OTHER_LABELS, THE_CLIENT = "another namespace", "other labels", "the client"
+"""What the selectors of a trial select."""
 
 RULE_FIRST = "the rule is first"
 WIDENED = "the client waits until its full range is widened"
@@ -76,17 +95,40 @@ class Trial:
     is_served: bool
     """Whether the table says that a client gets the guarded address."""
     requests: tuple[Request, ...]
+    selected: str = ""
+    """What the pool's selectors select, if the rule has selectors."""
 
     @property
     def lot(self) -> Lot:
         """The trial's addresses."""
         return self.requests[0].lot
 
-    def __str__(self) -> str:
+    @property
+    def expected(self) -> set[str]:
+        """The addresses that the clients must have in the end."""
+        addresses = {self.lot.guarded} if self.is_served else set()
+        leaves_one_open = self.rule in {*ADDRESS_RULES, DEFAULT_GATEWAY, "`limit`"}
+        if self.requests[0].style != STATIC and (self.is_served or leaves_one_open or self.order == WIDENED):
+            addresses.add(self.lot.unguarded)
+        return addresses
+
+    def selectors(self, own_setting: str) -> Object:
+        """The selectors of the pool, of which `own_setting` selects by the labels of the client itself."""
+        if not self.selected:
+            return {}
+        namespace = "shop" if self.selected == OTHER_NAMESPACE else TENANT
+        lot = "other" if self.selected == OTHER_LABELS else self.lot.name
+        return {"namespaceSelector": f"kubernetes.io/metadata.name={namespace}", own_setting: f"lot={lot}"}
+
+    def problem(self, assigned: set[str]) -> str:
+        """Describes how the trial has failed, or returns an empty string."""
+        found = assigned & {self.lot.first, self.lot.last}
+        if found == self.expected:
+            return ""
         request = self.requests[0]
-        style = f"{request.style} request{' for a pod' if request.is_for_pod else ''}"
-        outcome = "is rejected" if self.is_served else "gets the address"
-        return f"{self.rule}: the {style} {outcome} if {self.order} ({self.lot.name})"
+        rule = f"{self.rule} for {self.selected}" if self.selected else self.rule
+        style = f"{request.style} requests{' for a pod' if request.is_for_pod else ''}"
+        return f"{rule}: {style} get {sorted(found)} instead of {sorted(self.expected)} if {self.order}"
 
 
 def rejected_styles(rule: str, column: str, *, is_for_pod: bool) -> list[str]:
@@ -104,6 +146,7 @@ def rejected_styles(rule: str, column: str, *, is_for_pod: bool) -> list[str]:
 def plan_trials(column: str) -> list[Trial]:
     """Returns the trials of a column. Those without a rule show that the clients can be served at all."""
     kind, trials = CLIENTS[column], list[Trial]()
+    lots = (Lot(f"lot-{number}", f"10.100.{number}") for number in count())
     for rule in (NO_RULE, *TABLE):
         orders = [RULE_FIRST, WIDENED if kind.can_widen else CREATED]
         if rule == RESERVATION and kind.can_widen:  # the only rule that is not part of the new pool
@@ -112,11 +155,26 @@ def plan_trials(column: str) -> list[Trial]:
         for is_for_pod in (False, True) if depends_on_pod else (False,):
             rejected = rejected_styles(rule, column, is_for_pod=is_for_pod)
             for order, style in ((order, style) for order in orders for style in kind.styles):
-                lot = Lot(f"lot-{len(trials)}", f"10.100.{len(trials)}")
-                clients = "a" if style == STATIC else "ab"  # one client may take the lower address
-                requests = tuple(Request(f"{lot.name}-{it}", lot, style, is_for_pod) for it in clients)
-                trials.append(Trial(rule, order, style not in rejected, requests))
+                # A client that does not skip a guarded address is stuck only if that address comes first.
+                lot = next(lots)._replace(guards_first=order == RULE_FIRST and rule in ADDRESS_RULES)
+                selected = ""
+                if rule in {SELECTORS, RESTRICTED}:
+                    selected = OTHER_LABELS if order == RULE_FIRST else OTHER_NAMESPACE
+                requests = plan_requests(lot, style, is_for_pod=is_for_pod)
+                trials.append(Trial(rule, order, style not in rejected, requests, selected))
+    for style in kind.styles:
+        requests = plan_requests(next(lots), style, is_for_pod=True)
+        trials.append(Trial(RESTRICTED, RULE_FIRST, is_served=True, requests=requests, selected=THE_CLIENT))
+    if column in OWN_RANGE_COLUMNS:  # the daemon rejects other gateways itself, but not this one
+        requests = plan_requests(next(lots)._replace(guards_first=True), AUTOMATIC, is_for_pod=False)
+        trials.append(Trial(DEFAULT_GATEWAY, RULE_FIRST, is_served=False, requests=requests))
     return trials
+
+
+def plan_requests(lot: Lot, style: str, *, is_for_pod: bool) -> tuple[Request, ...]:
+    """Returns one static request, or else one request for each address."""
+    clients = "a" if style == STATIC else "ab"
+    return tuple(Request(f"{lot.name}-{it}", lot, style, is_for_pod) for it in clients)
 
 
 class Column:
@@ -136,7 +194,7 @@ class Column:
 
         await self._offer_guarded_address(trials)
         await self._clients.start([each for it in trials if it.order == RULE_FIRST for each in it.requests])
-        return await self._settle({trial.lot.last for trial in trials if trial.is_served})
+        return await self._settle({address for trial in trials for address in trial.expected})
 
     async def _offer_first_address(self, trials: Sequence[Trial]) -> None:
         """Creates pools and ranges that have only the lower address, and no rule."""
@@ -148,19 +206,22 @@ class Column:
         reserved = [trial.lot for trial in trials if trial.rule == RESERVATION]
         for lot in reserved:
             network = self._clients.pool_settings(lot).get("network", "default")
-            await self._rig.apply(RESERVATIONS, lot.name, {"network": network, "addresses": [lot.last]}, None)
+            spec = {"network": network, "addresses": [lot.guarded]}
+            await self._rig.apply(RESERVATIONS, lot.name, spec, None)
         await self._wait_observed(RESERVATIONS, reserved)
-        await self._write_pools(
-            {
-                it.lot: {"ranges": [f"{it.lot.first}-{it.lot.last}"], **RULES[it.rule](it.lot.last)}
-                for it in trials
-                if self._has_pool(it)
-            }
-        )
+        await self._write_pools({it.lot: self._guarding_spec(it) for it in trials if self._has_pool(it)})
         await asyncio.gather(
             *(self._clients.offer(it.lot, it.lot.last) for it in trials if it.rule != GATEWAY),
             *(self._clients.offer_with_gateway(it.lot) for it in trials if it.rule == GATEWAY),
         )
+
+    def _guarding_spec(self, trial: Trial) -> Object:
+        """The spec of a pool that has both addresses and the rule."""
+        lot, selectors = trial.lot, trial.selectors(self._clients.selector_setting)
+        if trial.rule == DEFAULT_GATEWAY:
+            subnet = {"ranges": [f"{lot.octets}.8/30"], "prefixLength": 30, "reserve": [lot.first, lot.last]}
+            return {**subnet, "services": None, "serviceSelector": None}
+        return {"ranges": [f"{lot.first}-{lot.last}"], **RULES[trial.rule](lot.guarded), **selectors}
 
     def _has_pool(self, trial: Trial) -> bool:
         """A reservation must also hold in the pools that the controller creates for a client's range."""
@@ -217,16 +278,33 @@ def cluster(own_api_server: ApiServer, tmp_path_factory: pytest.TempPathFactory)
 
 @pytest.mark.parametrize("column", COLUMNS)
 async def test_each_cell_of_the_table_is_true(cluster: PodCluster, column: str) -> None:
-    """A client gets an address that a rule guards exactly if the table says so, whichever came first."""
+    """Clients get exactly the addresses that the table allows, whether they or the rule came first."""
     trials = plan_trials(column)
     async with CLIENTS[column].running(cluster) as clients:
         assigned = await Column(clients).run(trials)
-        wrong = [str(trial) for trial in trials if (trial.lot.last in assigned) != trial.is_served]
+        wrong = [problem for trial in trials if (problem := trial.problem(assigned))]
         assert not wrong, "\n".join(wrong)
         if TABLE[RESTRICTED][column] == ONLY_WARNS:
-            await check_warnings(
-                clients.rig, {trial.lot.name for trial in trials if trial.rule == RESTRICTED}
-            )
+            excluded = {it.lot.name for it in trials if it.rule == RESTRICTED and it.selected != THE_CLIENT}
+            await check_warnings(clients.rig, excluded)
+        if isinstance(clients, Attachments):
+            await check_gateways(clients, trials)
+
+
+async def check_gateways(clients: Attachments, trials: Sequence[Trial]) -> None:
+    """A NAD's gateway takes an address of a restricted pool only if the pool selects the pod."""
+    static = [trial for trial in trials if trial.requests[0].style == STATIC]  # each has left an address free
+    own = next(trial.lot for trial in static if trial.selected == THE_CLIENT)
+    foreign = next(trial.lot for trial in static if trial.rule == RESTRICTED and not trial.is_served)
+    open_lots = [trial.lot for trial in static if trial.rule == NO_RULE]
+    for lot, target in zip(open_lots, (own, foreign), strict=True):
+        request = Request(f"{lot.name}-routed", lot, AUTOMATIC)
+        await clients.create_pod(request, own.labels)
+        assert await async_wait_until(partial(clients.call_with_gateway, request, target.unguarded))
+
+    listing = clients.rig.daemon.ask("GET", "/v1/allocations")
+    allocated = {entry["address"].partition("/")[0] for each in listing for entry in each["addresses"]}
+    assert allocated & {own.unguarded, foreign.unguarded} == {own.unguarded}
 
 
 async def check_warnings(rig: Rig, lots: set[str]) -> None:

@@ -73,6 +73,8 @@ class Lot(NamedTuple):
     name: str
     octets: str
     """The first three octets of the addresses."""
+    guards_first: bool = False
+    """Whether the guarded address is the lower one."""
 
     @property
     def subnet(self) -> str:
@@ -86,8 +88,23 @@ class Lot(NamedTuple):
 
     @property
     def last(self) -> str:
-        """The higher address, which static requests ask for."""
+        """The higher address."""
         return f"{self.octets}.10"
+
+    @property
+    def guarded(self) -> str:
+        """The address that a rule may guard, and that static requests ask for."""
+        return self.first if self.guards_first else self.last
+
+    @property
+    def unguarded(self) -> str:
+        """The other address."""
+        return self.last if self.guards_first else self.first
+
+    @property
+    def labels(self) -> dict[str, str]:
+        """The labels of the lot's clients."""
+        return {"lot": self.name}
 
 
 class Request(NamedTuple):
@@ -111,6 +128,8 @@ class ClientKind:
     has_range = False
     """Whether the client's own objects specify a range, for which no WeavePool is needed."""
     can_widen = True
+    selector_setting = "podSelector"
+    """The setting of a WeavePool that selects by the clients' own labels."""
     manifests: tuple[str, ...] = ()
     """The files in `deploy` that the kind needs."""
     crds: tuple[Object, ...] = ()
@@ -143,7 +162,7 @@ class ClientKind:
         """Writes the client's own range, from the lot's first address to `last`."""
 
     async def offer_with_gateway(self, lot: Lot) -> None:
-        """Writes the client's whole range, for a lot whose pool has the last address as its gateway."""
+        """Writes the client's whole range, for a lot whose pool has the guarded address as its gateway."""
         await self.offer(lot, lot.last)
 
     async def start(self, requests: Sequence[Request]) -> None:
@@ -200,9 +219,13 @@ class Pods(ClientKind):
     """Pods of the pod network, which use annotations."""
 
     async def create(self, request: Request) -> None:
+        await self.create_pod(request, request.lot.labels)
+
+    async def create_pod(self, request: Request, labels: Object) -> None:
+        """Creates the pod of a request, with these labels."""
         spec = {"nodeName": self.rig.daemon.name, "containers": [{"name": "main", "image": "none"}]}
-        pod = {"metadata": {"name": request.name, "annotations": self._annotations(request)}, "spec": spec}
-        await self.rig.admin.create(PODS, pod, TENANT)
+        about = {"name": request.name, "labels": labels, "annotations": self._annotations(request)}
+        await self.rig.admin.create(PODS, {"metadata": about, "spec": spec}, TENANT)
 
     def _annotations(self, request: Request) -> Object:
         return _annotations(request)
@@ -242,19 +265,25 @@ class Attachments(Pods):
             request, "net1", {**self._configs[request.lot], "runtimeConfig": _ips(request)}
         )
 
+    async def call_with_gateway(self, request: Request, gateway: str) -> str:
+        """Works like `call`, but the network's configuration also specifies a gateway."""
+        config = self._configs[request.lot]
+        return await self._add(request, "net1", {**config, "ipam": {**config["ipam"], "gateway": gateway}})
+
 
 class Services(ClientKind):
     """LoadBalancer Services that use pools."""
 
     manifests = ("services/definitions.yaml", "services/controller-rights.yaml")
     controllers = (services.register,)
+    selector_setting = "serviceSelector"
 
     def pool_settings(self, lot: Lot) -> Object:
         return {"services": "none", "serviceSelector": f"lot={lot.name}"}
 
     async def create(self, request: Request) -> None:
         spec = {"type": "LoadBalancer", "allocateLoadBalancerNodePorts": False, "ports": [{"port": 80}]}
-        about = {"labels": {"lot": request.lot.name}, "annotations": self._annotations(request)}
+        about = {"labels": request.lot.labels, "annotations": self._annotations(request)}
         await self.rig.apply(SERVICES, request.name, spec, TENANT, **about)
 
     def _annotations(self, request: Request) -> Object:
@@ -296,8 +325,9 @@ class MachineClaims(ClientKind):
 
     async def create(self, request: Request) -> None:
         pool = {"apiGroup": MACHINE_POOLS.group, "kind": MACHINE_POOLS.name, "name": request.lot.name}
-        annotations = request.pick(named={}, static={"ipAddress": request.lot.last})
-        await self.rig.apply(cluster_api.CLAIMS, request.name, {"poolRef": pool}, annotations=annotations)
+        annotations = request.pick(named={}, static={"ipAddress": request.lot.guarded})
+        about = {"labels": request.lot.labels, "annotations": annotations}
+        await self.rig.apply(cluster_api.CLAIMS, request.name, {"poolRef": pool}, TENANT, **about)
 
     async def addresses(self) -> set[str]:
         objects = await self.rig.objects(cluster_api.ADDRESSES)
@@ -317,7 +347,7 @@ class InstanceClaims(ClientKind):
         await self._write_prefix(lot, prefix=f"{lot.octets}.8/30")
 
     async def offer_with_gateway(self, lot: Lot) -> None:
-        await self._write_prefix(lot, prefix=f"{lot.last}/30", labels={"nephio.org/gateway": "true"})
+        await self._write_prefix(lot, prefix=f"{lot.guarded}/30", labels={"nephio.org/gateway": "true"})
 
     async def _write_prefix(self, lot: Lot, **spec: object) -> None:
         await self.rig.apply(nephio.INSTANCES, lot.name, {"prefixes": [{"prefix": lot.subnet}]}, "default")
@@ -326,7 +356,7 @@ class InstanceClaims(ClientKind):
     async def create(self, request: Request) -> None:
         spec: Object = {"networkInstance": {"name": request.lot.name}}
         if request.style == STATIC:
-            spec["prefix"] = f"{request.lot.last}/30"
+            spec["prefix"] = f"{request.lot.guarded}/30"
         else:
             spec["selector"] = {"matchLabels": {"nephio.org/nsn-name": request.lot.name}}
         await self.rig.apply(nephio.CLAIMS, request.name, spec)
@@ -378,7 +408,7 @@ class Containers(ClientKind):
                 return ""
             self._networks[lot] = pool["PoolID"]
         fields = {"PoolID": self._networks[lot], "Options": {NAME_OPTION: request.name}}
-        fields |= request.pick(named={}, static={"Address": lot.last})
+        fields |= request.pick(named={}, static={"Address": lot.guarded})
         return str((await _post(socket, "/IpamDriver.RequestAddress", fields)).get("Address", ""))
 
 
@@ -398,7 +428,9 @@ CLIENTS: dict[str, type[ClientKind]] = {
 
 def _annotations(request: Request) -> Object:
     lot = request.lot
-    return request.pick(named={"weaveipam.io/pools": lot.name}, static={"weaveipam.io/addresses": lot.last})
+    return request.pick(
+        named={"weaveipam.io/pools": lot.name}, static={"weaveipam.io/addresses": lot.guarded}
+    )
 
 
 def _cni_config(lot: Lot, **ipam: str) -> Object:
@@ -406,14 +438,14 @@ def _cni_config(lot: Lot, **ipam: str) -> Object:
 
 
 def _ips(request: Request) -> Object:
-    return request.pick(named={}, static={"ips": [f"{request.lot.last}/24"]})
+    return request.pick(named={}, static={"ips": [f"{request.lot.guarded}/24"]})
 
 
 def _api_fields(request: Request) -> Object:
     fields: Object = {"key": request.name, "network": request.lot.name}
     if request.is_for_pod:
-        fields["subject"] = {"namespace": TENANT, "name": request.name}
-    return fields | request.pick(named={"pool": request.lot.name}, static={"address": request.lot.last})
+        fields["subject"] = {"namespace": TENANT, "name": request.name, "labels": request.lot.labels}
+    return fields | request.pick(named={"pool": request.lot.name}, static={"address": request.lot.guarded})
 
 
 async def _post(socket: Path, target: str, body: Object) -> Any:

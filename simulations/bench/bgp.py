@@ -16,6 +16,7 @@ from simulations.bench.results import Row, Table
 from simulations.testbeds import frr_k8s, metallb
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.frr_k8s import FrrK8s
+from simulations.testbeds.hosts import rollout
 from simulations.testbeds.hosts.announcing_cluster import PORT, AnnouncingCluster, create_slice
 from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.installation import MANIFESTS, apply
@@ -79,6 +80,8 @@ class _Run:
         address = service["status"]["loadBalancer"]["ingress"][0]["ip"]
         wait_until(lambda: len(self._network.sessions()) == NODES, timeout_s=TIMEOUT_S)
         moves = [self._move(address, 2 - number % 2) for number in range(singles)]
+        self._move(address, 1)
+        connections = rollout.count_connections(self._cluster, "web-0", address)
         additions = [self._add(1) for _ in range(singles)]
         before = self._audit.read_text().count("\n")
         burst_s = self._add(many)
@@ -86,6 +89,7 @@ class _Run:
         return {
             ("A new Service, until all its routes", "s"): median(additions),
             ("A moved endpoint, until only its new route", "s"): median(moves),
+            **{(f"Failed connections in a {change}", ""): it.failed for change, it in connections.items()},
             (f"{many} Services at once", "s"): burst_s,
             (f"{many} Services at once, writes of FRRConfigurations", ""): writes,
         }
@@ -156,6 +160,8 @@ def measure(bench: Bench) -> list[Table]:
         rows.append(Row(text=text, unit=unit, values=[value, other], bar=[other, None]))
     text = (
         f"Each product runs with its defaults on {NODES} nodes, with FRR-K8s and its webhook. A time ends"
-        " when the router, which runs BIRD, has the routes."
+        " when the router, which runs BIRD, has the routes. In the rollout and the drain, the only pod of a"
+        f" `Local` Service moves to another node, and serves until {rollout.PRE_STOP_S:.0f} s after the new"
+        f" one is ready. A client opens a connection through kube-proxy every {rollout.INTERVAL_S} s."
     )
     return [Table(title="BGP beside MetalLB", text=text, columns=["weaveipam", "MetalLB"], rows=rows)]

@@ -15,7 +15,9 @@ from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.frr_k8s import FrrK8s
 from simulations.testbeds.hosts.announcing_cluster import OTHER_PORT, AnnouncingCluster
 from simulations.testbeds.hosts.namespaces import why_unavailable
+from simulations.testbeds.hosts.rollout import count_connections
 from simulations.testbeds.installation import define
+from simulations.testbeds.kubernetes.programs import find
 from simulations.testbeds.third_party import find_supplied
 from support import bgp
 from support.bgp import NAMESPACE, V4, V6
@@ -49,7 +51,6 @@ def cluster(
         cluster.administer(partial(bgp.prepare, nodes=cluster.daemons))
         cluster.add_service("local", [Announced(V4, "bgp"), Announced(V6, "bgp")], ["node-1"], "Local")
         cluster.add_service("shared", [Announced(SHARED, "bgp")], ["node-1"])
-        cluster.proxy([V4, V6, SHARED])
         yield cluster
 
 
@@ -81,8 +82,8 @@ def lasting_findings(cluster: AnnouncingCluster) -> Sequence[Problem]:
     return health.findings
 
 
-def test_guide(cluster: AnnouncingCluster, network: FrrK8s) -> None:
-    """Routes follow an endpoint, and survive a rollout and a mistake in the template."""
+def follow_guide(cluster: AnnouncingCluster, network: FrrK8s) -> None:
+    """Starts the nodes, applies the guide's objects, and waits for the routes."""
     objects = bgp.guide_objects()
     cluster.start(*cluster.daemons)
     cluster.daemons["node-1"].ask("POST", "/v1/pools", bgp.POOL)
@@ -91,6 +92,24 @@ def test_guide(cluster: AnnouncingCluster, network: FrrK8s) -> None:
         lambda client: client.create(frr.CONFIGURATIONS, objects["FRRConfiguration"], NAMESPACE)
     )
     wait_for_routes(network, 1)
+
+
+@pytest.mark.skipif(not find("kube-proxy"), reason="kube-proxy is not installed")
+def test_a_rollout_and_a_drain_lose_no_connection(cluster: AnnouncingCluster, network: FrrK8s) -> None:
+    """The old node keeps its route until the new one has arrived, and withdraws it before its pod exits."""
+    follow_guide(cluster, network)
+
+    counts = count_connections(cluster, "local", V4)
+
+    assert {change: it.failed for change, it in counts.items()} == {"rollout": 0, "drain": 0}
+    assert network.advertisers(V4) == [1]
+
+
+def test_guide(cluster: AnnouncingCluster, network: FrrK8s) -> None:
+    """Routes follow an endpoint, and survive a rollout and a mistake in the template."""
+    objects = bgp.guide_objects()
+    cluster.proxy([V4, V6, SHARED])
+    follow_guide(cluster, network)
     cluster.wait(lambda: network.ask_router("show bfd sessions").count(" Up ") == 4, "BFD is up")
     for address in (V4, V6):
         assert cluster.wait(partial(cluster.reach, address), f"{address} answers") == "node-1"

@@ -6,7 +6,7 @@ import os
 import re
 import signal
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing
 from http.client import HTTPConnection
 from pathlib import Path
 
@@ -15,8 +15,8 @@ import pytest
 from simulations.testbeds.hosts.announcing_cluster import PORT, AnnouncingCluster
 from simulations.testbeds.hosts.namespaces import port_of, why_unavailable
 from simulations.testbeds.hosts.place import within
-from simulations.testbeds.hosts.processes import Process
-from simulations.testbeds.kubernetes.programs import find, program
+from simulations.testbeds.hosts.rollout import kube_proxy
+from simulations.testbeds.kubernetes.programs import find
 from support.api_servers import empty_api_server
 from support.situations.base import namespace_of, run
 from weaveipam.kube.discovery import SLICES
@@ -88,20 +88,6 @@ def test_a_dead_link(cluster: AnnouncingCluster) -> None:
 
     run(cluster, "router", "ip link set dmz1 master dmz")
     cluster.wait(lambda: not reports(cluster, "service-link-dead"), "the finding has ended")
-
-
-@contextmanager
-def kube_proxy(cluster: AnnouncingCluster, name: str, kubeconfig: Path, mode: str) -> Iterator[Process]:
-    """Runs the real kube-proxy on a node."""
-    options = [f"--kubeconfig={kubeconfig}", f"--hostname-override={name}", f"--proxy-mode={mode}"]
-    daemon = cluster.daemons[name]
-    command = [program("kube-proxy"), *options, "--conntrack-max-per-core=0"]
-    process = daemon.launch(command, daemon.log.with_name("kube-proxy.log"))
-    try:
-        yield process
-    finally:
-        process.kill()
-        process.wait()
 
 
 def set_backend(cluster: AnnouncingCluster, service: str, backend: str) -> None:

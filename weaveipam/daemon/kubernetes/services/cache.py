@@ -100,7 +100,7 @@ class ServiceCache:
         """The EndpointSlices of the API server, by UID. None until they are listed."""
         self._pending = set(known)
         """The names of the Services for the next `take_changes`."""
-        self._endpoints = EndpointCache(self._watch_slices, self._pending.update)
+        self._endpoints = EndpointCache(self._watch_slices, self._note_endpoints)
         self._allowed = asyncio.Event()
         """Set once the Services have been listed."""
         self._is_disabled = False
@@ -187,7 +187,7 @@ class ServiceCache:
 
     async def _run_watches(self) -> None:
         """Runs all watches, starting with an empty cache of endpoints."""
-        self._endpoints = EndpointCache(self._watch_slices, self._pending.update)
+        self._endpoints = EndpointCache(self._watch_slices, self._note_endpoints)
         self._allowed.clear()
         async with asyncio.TaskGroup() as group:
             group.create_task(self._watch(_SERVICE_QUERIES, _reduce_service, self._note_services))
@@ -281,6 +281,11 @@ class ServiceCache:
         self._endpoints.update_wanted(announced, removed)
         self._end_interruption(self)
         self._allowed.set()
+
+    def _note_endpoints(self, services: Iterable[str]) -> None:
+        self._pending.update(services)
+        if self._pending:
+            self._changed()
 
     def _note_servers(self, changes: Changes) -> None:
         self._servers = self._servers or {}

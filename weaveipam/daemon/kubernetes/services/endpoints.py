@@ -7,6 +7,7 @@ The API server filters out the endpoint changes of other Services, which are the
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import Counter
 from collections.abc import Callable, Collection, Coroutine, Iterable, Sequence
 from dataclasses import dataclass, field
@@ -15,6 +16,7 @@ from hashlib import blake2b
 from typing import TypeAlias
 
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
+from weaveipam.daemon.kubernetes.services.rollouts import Rollouts
 from weaveipam.kube.client import ANY_VERSION, Client, Object
 from weaveipam.kube.discovery import SLICES, node_of
 from weaveipam.kube.objects import only_identity
@@ -82,6 +84,7 @@ class EndpointCache:
         self._due = asyncio.Event()
         self._initial: Collection[str] | None = None
         """The initial Service names whose endpoints have not been listed yet. None until `follow` has run."""
+        self._rollouts = Rollouts()
 
     @property
     def is_complete(self) -> bool:
@@ -95,6 +98,7 @@ class EndpointCache:
                 self._due.set()
             self._wanted.setdefault(_short_name(name), set()).add(name)
         for name in removed:
+            self._rollouts.forget(name)
             if namesakes := self._wanted.get(_short_name(name)):
                 namesakes.discard(name)
                 if not namesakes:
@@ -110,7 +114,12 @@ class EndpointCache:
         batch = self._listed.get(_short_name(service.name))
         if batch is None:
             return None
-        return _with_endpoints(service, batch.slices.get(service.name, {}).values())
+        parts, loop = batch.slices.get(service.name, {}).values(), asyncio.get_running_loop()
+        ready, serving = _nodes(parts, "ready"), _nodes(parts, "serving")
+        service, until = self._rollouts.extend(_with_endpoints(service, parts), ready, serving, loop.time())
+        if until < math.inf:
+            loop.call_at(until, self._changed, [service.name])
+        return service
 
     async def follow(self) -> None:
         """Keeps the watches up to date until cancelled. Start it after the Services are listed."""
@@ -229,9 +238,12 @@ def _with_endpoints(service: AnnouncedService, parts: Collection[Object]) -> Ann
     # Like kube-proxy, use terminating pods only if there are no others.
     state = "ready" if any(part["ready"] for part in parts) else "serving"
     return service._replace(
-        endpoints=sorted({node for part in parts for node in part[state]}),
-        backends=sum(sum(part[state].values()) for part in parts),
+        endpoints=sorted(_nodes(parts, state)), backends=sum(sum(part[state].values()) for part in parts)
     )
+
+
+def _nodes(parts: Iterable[Object], state: str) -> set[str]:
+    return {node for part in parts for node in part[state]}
 
 
 def reduce_slice(item: Object) -> Object:

@@ -24,7 +24,7 @@ class AnnouncedService(NamedTuple):
     is_local: bool
     """Whether `externalTrafficPolicy` is `Local`, so that nodes without an endpoint drop its packets."""
     endpoints: Collection[str]
-    """The nodes that have a ready endpoint. An empty name stands for endpoints outside the cluster."""
+    """The nodes that have a usable endpoint. An empty name stands for endpoints outside the cluster."""
     ports: Sequence[str] | None = None
     """The Service's ports, such as `80/TCP`. COMPAT(0.1.0, stored): None if the stored Service lacks them."""
     created: str = ""

@@ -67,9 +67,13 @@ class Operator(Kubectl):
         assert status == done.returncode, done.stderr
         return done.stdout, done.stderr
 
-    def render(self, command: str) -> str:
-        """The manifests of an install command."""
-        return self.run(command.replace("helm install", "helm template", 1))
+    def render(self, command: str, arguments: str, status: int = 0) -> str:
+        """The manifests of the command for these arguments, which the values file must also produce."""
+        manifests = self.run(command.replace("helm install", "helm template", 1))
+        (self.checkout / "values.yaml").write_text(self.preflight(f"{arguments} -o values", status)[0])
+        from_file = self.run("helm template weaveipam deploy/helm/weaveipam -n kube-system -f values.yaml")
+        assert manifests == from_file
+        return manifests
 
 
 @pytest.fixture(scope="module")
@@ -142,12 +146,8 @@ def test_the_command_and_the_values_fit_a_kubeadm_cluster(user: Operator) -> Non
     arguments = "pod-network services --image localhost:5000/weaveipam:10 --context test"
 
     command, report = user.preflight(arguments)
-    (user.checkout / "values.yaml").write_text(user.preflight(f"{arguments} -o values")[0])
 
-    manifests = user.render(command)
-    assert manifests == user.run(
-        "helm template weaveipam deploy/helm/weaveipam -n kube-system -f values.yaml"
-    )
+    manifests = user.render(command, arguments)
     assert [["10.244.0.0/16"]] == [pool["ranges"] for pool in config_in(manifests)["pool"]]
     assert config_in(manifests)["routes"]["ignore_exclude_label"]
     assert "localhost:5000/weaveipam:10" in manifests
@@ -260,12 +260,14 @@ CLUSTERS = {
 @pytest.mark.parametrize(
     "name",
     [
-        pytest.param(name, marks=pytest.mark.slow if name == "k3s" else pytest.mark.nightly)
+        pytest.param(
+            name, marks=pytest.mark.slow if name in {"k3s", "frr-k8s-on-k0s"} else pytest.mark.nightly
+        )
         for name in CLUSTERS
     ],
 )
 def test_each_cluster_gets_its_command(user: Operator, name: str) -> None:
-    """The chart accepts each cluster's command, which has a pool only for the pod network."""
+    """The chart accepts each cluster's command and values, which have a pool only for the pod network."""
     objects, (features, status), parts = CLUSTERS[name]
     user.create(*objects)
 
@@ -273,9 +275,10 @@ def test_each_cluster_gets_its_command(user: Operator, name: str) -> None:
 
     assert [] == [part for part in parts if part not in report + command], report + command
     assert ("kernel-modules-extra" in report) == (name == "rocky-10")
-    assert ("pod-network" in features) == ("pool" in config_in(user.render(command)))
+    assert ("pod-network" in features) == ("pool" in config_in(user.render(command, features, status)))
 
 
+@needs_helm
 @pytest.mark.slow
 def test_k3s_whose_servicelb_was_disabled_first(user: Operator) -> None:
     """Node IPs that ServiceLB has left need `take-over`, and other addresses mean another load balancer."""
@@ -287,6 +290,8 @@ def test_k3s_whose_servicelb_was_disabled_first(user: Operator) -> None:
         user.run(f"kubectl -n kube-system patch service traefik --subresource=status -p '{patch}'")
         command, report = user.preflight(arguments, status)
         assert (status == 0, True) == ("helm install" in command, advice in report)
+        if command:
+            user.render(command, arguments)
 
 
 @pytest.mark.slow
@@ -327,7 +332,7 @@ def test_a_range_for_services(user: Operator) -> None:
 
     command, report = user.preflight(arguments)
 
-    (pool,) = config_in(user.render(command))["pool"]
+    (pool,) = config_in(user.render(command, arguments))["pool"]
     assert (["192.0.2.200-192.0.2.219", "203.0.113.0/28"], "layer2") == (pool["ranges"], pool["services"])
     assert ["203.0.113.0/28"] == re.findall(r"(\S+) is in no known subnet", report)
     user.create(daemon_set("speaker", "quay.io/metallb/speaker"))
@@ -348,7 +353,10 @@ def test_cilium_in_another_namespace_has_replaced_kube_proxy(user: Operator) -> 
     settings = config_map("cilium-config", {"kube-proxy-replacement": "True"})
     user.create(daemon_set("cilium-agent"), settings, namespace="default")
 
-    assert "Cilium replaces kube-proxy" in user.preflight("services")[1]
+    command, report = user.preflight("services")
+
+    assert "Cilium replaces kube-proxy" in report
+    user.render(command, "services")
 
 
 @needs_helm

@@ -151,11 +151,14 @@ def _helm_command(
 
 
 def _values_file(values: dict[str, object]) -> Iterator[str]:
-    """Yields the lines of a YAML file. No name has more than two levels."""
-    previous = ""
+    """Yields the lines of a YAML file, in which each part of a dotted name is one level."""
+    sections: dict[str, dict[str, object]] = {}
     for name, value in sorted(values.items()):
-        section, _, key = name.rpartition(".")
-        if section and section != previous:
-            yield f"{section}:"
-        previous = section
-        yield f"{'  ' if section else ''}{key}: {json.dumps(value)}"
+        section, dot, key = name.partition(".")
+        if dot:
+            sections.setdefault(section, {})[key] = value
+        else:
+            yield f"{name}: {json.dumps(value)}"
+    for section, nested in sections.items():
+        yield f"{section}:"
+        yield from (f"  {line}" for line in _values_file(nested))

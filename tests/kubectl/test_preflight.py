@@ -17,10 +17,13 @@ import yaml
 
 from simulations.testbeds.apiserver import PROGRAMS, ApiServer
 from simulations.testbeds.kubernetes.programs import find
+from support.bgp import minimal_crd
 from support.chart import ROOT, needs_helm
 from support.kubernetes_page import Kubectl, sections
 from weaveipam.cli import kubectl_plugin
 from weaveipam.config.cluster_facts import EXCLUDED
+from weaveipam.kube import frr
+from weaveipam.kube.client import Kind
 from weaveipam.kubectl.preflight.reader import Object, scalar_in
 from weaveipam.kubectl.preflight.rules import MIGRATIONS
 
@@ -50,6 +53,12 @@ class Operator(Kubectl):
         """Creates objects."""
         text = json.dumps({"apiVersion": "v1", "kind": "List", "items": items})
         self.run(f"kubectl -n {namespace} create --validate=false -f - <<< {shlex.quote(text)}")
+
+    def define(self, kind: Kind) -> None:
+        """Creates a CRD, and waits until it is served."""
+        crd = {"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition"}
+        self.create(crd | minimal_crd(kind))
+        self.run(f"kubectl wait crd/{kind.plural}.{kind.group} --for condition=Established")
 
     def init(self, pods: str, mode: str = "") -> None:
         """Lets the real kubeadm write its ConfigMaps and kube-proxy."""
@@ -219,9 +228,10 @@ CLUSTERS = {
         [
             node(labels={"node.openshift.io/os_id": "rhcos"}),
             daemon_set("ovnkube-node"),
+            daemon_set("frr-k8s", f"registry.example.org/release@sha256:{'0' * 64}"),
         ],
         ("services", 0),
-        ["distribution=openshift"],
+        ["distribution=openshift", "services.bgp.enabled=true"],
     ),
     "metallb": (
         [
@@ -292,6 +302,28 @@ def test_k3s_whose_servicelb_was_disabled_first(user: Operator) -> None:
         assert (status == 0, True) == ("helm install" in command, advice in report)
         if command:
             user.render(command, arguments)
+
+
+@needs_helm
+@pytest.mark.slow
+def test_bgp_needs_a_peer_of_metallb_and_a_recent_frr_k8s(user: Operator) -> None:
+    """MetalLB bundles FRR-K8s even for layer 2, and its older releases bundle one without session states."""
+    peers = Kind("bgppeers", "metallb.io", "v1beta2", "BGPPeer")
+    user.create(node(ready=True), daemon_set("frr-k8s"), daemon_set("speaker", "quay.io/metallb/speaker"))
+    try:
+        user.define(peers)
+        user.define(frr.CONFIGURATIONS)
+        command, report = user.preflight("services")
+        assert (False, True) == ("bgp" in command, "no BGPPeer" in report)
+
+        user.create({"apiVersion": peers.api_version, "kind": peers.name, "metadata": {"name": "router"}})
+        command, report = user.preflight("services", 4)
+        assert (False, True) == ("bgp" in command, "FRR-K8s 0.0.18" in report)
+
+        user.define(frr.SESSION_STATES)
+        assert "name: weaveipam-bgp" in user.render(user.preflight("services")[0], "services")
+    finally:
+        user.run("kubectl get crd -o name | grep metallb.io | xargs kubectl delete")
 
 
 @pytest.mark.slow

@@ -322,9 +322,24 @@ class Cluster:
     def frr_k8s_namespace(self) -> str:
         """The namespace of FRR-K8s, or an empty string if it does not run."""
         for item in self._daemon_sets:
-            if any("frr-k8s" in it["image"] for it in item["spec"]["template"]["spec"]["containers"]):
+            images = (it["image"] for it in item["spec"]["template"]["spec"]["containers"])
+            # OpenShift's images have only a digest, so the DaemonSet's name counts too.
+            if any("frr-k8s" in name for name in (item["metadata"]["name"], *images)):
                 return str(item["metadata"]["namespace"])
         return ""
+
+    @cached_property
+    def is_frr_k8s_outdated(self) -> bool:
+        """Whether FRR-K8s is older than 0.0.18, which added the kind BGPSessionState."""
+        crd = "customresourcedefinition/{}.frrk8s.metallb.io"
+        if not self.reader.get(crd.format("frrconfigurations")):
+            return False
+        return not self.reader.get(crd.format("bgpsessionstates"))
+
+    @cached_property
+    def has_metallb_peers(self) -> bool:
+        """Whether MetalLB is configured for BGP."""
+        return bool(self.reader.items("bgppeers.metallb.io", "--all-namespaces"))
 
     @cached_property
     def purelb_allocator(self) -> str:

@@ -206,7 +206,23 @@ def _choose_announcers(cluster: Cluster, plan: Plan) -> None:
 
 
 def _enable_bgp(cluster: Cluster, plan: Plan) -> None:
-    if namespace := cluster.frr_k8s_namespace:
+    if not (namespace := cluster.frr_k8s_namespace):
+        return
+    has_metallb = "MetalLB" in cluster.load_balancers
+    if has_metallb and not cluster.has_metallb_peers:
+        # MetalLB bundles FRR-K8s even for layer 2. Our Roles in its namespace would make `helm upgrade` fail
+        # after the user has deleted that namespace.
+        plan.notes.append(
+            "FRR-K8s runs, but no BGPPeer of MetalLB was found, so these values do not enable BGP. If you "
+            f"need it, set services.bgp.enabled to true and services.bgp.namespace to {namespace}."
+        )
+    elif cluster.is_frr_k8s_outdated:
+        advice = plan.changes if has_metallb else plan.notes
+        advice.append(
+            "FRR-K8s has no BGPSessionState CRD, so these values do not enable BGP. To use BGP, upgrade to "
+            "FRR-K8s 0.0.18 or later, which comes with MetalLB 0.15, and run preflight again."
+        )
+    else:
         plan.values |= {"services.bgp.enabled": True, "services.bgp.namespace": namespace}
         plan.notes.append(
             "FRR-K8s runs, so these values let weaveipam write FRRConfigurations for pools with `services: "

@@ -174,7 +174,7 @@ class AnnouncementPreview(TypedDict):
     state: str
     """
     `announced`, `expected` (soon after the pools exist), `idle` (nothing to announce), `foreign` (in none of
-    the pools), `blocked` (no node can announce it) or `disabled` (weaveipam serves no Services).
+    the pools), `blocked` (no node can announce it) or `disabled` (Services or BGP are not enabled).
     """
     why: str
     """The explanation of `state` and `node`."""

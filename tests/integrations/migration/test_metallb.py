@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from weaveipam.config.pools import parse_pool
+from weaveipam.daemon.kubernetes.bgp.templates import read_template, routers_of
 from weaveipam.integrations.migration.entries import FormatError
 from weaveipam.integrations.migration.metallb import (
     BGP,
@@ -175,7 +176,7 @@ def test_bgp_objects_become_templates() -> None:
     }
     objects = [
         pool(addresses=["198.51.100.0-198.51.100.2", "2001:db8:1::/120"]),
-        made(BGP, "all", communities=["private", "large:1:2:3"], aggregationLength=24),
+        made(BGP, "all", communities=["private", "large:1:2:3"], aggregationLength=32),
         made(BGP, "preferred", peers=["rack"], localPref=200),
         made("Community", "names", communities=[{"name": "private", "value": "65535:65282"}]),
         made("BFDProfile", "fast", receiveInterval=100),
@@ -188,7 +189,7 @@ def test_bgp_objects_become_templates() -> None:
 
     core, rack = (template["spec"] for template in conversion.templates)
     assert [table["services"] for table in conversion.pools] == ["bgp"]
-    assert {gap.setting for gap in conversion.gaps} == {"aggregationLength", "sourceAddress"}
+    assert {gap.setting for gap in conversion.gaps} == {"sourceAddress"}
     assert core["bgp"]["bfdProfiles"] == [{"name": "fast", "receiveInterval": 100}]
     communities = [{"community": it, "prefixes": v4} for it in ("65535:65282", "large:1:2:3")]
     neighbor = {
@@ -221,6 +222,67 @@ def test_incomplete_bgp_objects_are_refused(peer: Object, advertisement: Object,
 
     with pytest.raises(FormatError, match=said):
         read_metallb(objects, bgp=True)
+
+
+@pytest.mark.parametrize(
+    ("second", "said"),
+    [
+        ({"serviceSelectors": [match(public="yes")]}, "second has serviceSelectors"),
+        ({"aggregationLength": 28}, "second: aggregationLength is 28"),
+        ({"localPref": 100}, "second: localPref is 100, but another advertisement has 200"),
+    ],
+)
+def test_inexact_advertisements_are_refused(second: Object, said: str) -> None:
+    """No peer gets a route that MetalLB did not send, and no template is invalid."""
+    advertisements = [made(BGP, "first", localPref=200), made(BGP, "second", **second)]
+
+    with pytest.raises(FormatError, match=said):
+        read_metallb([pool(), made("BGPPeer", "core", **ROUTER), *advertisements], bgp=True)
+
+
+def test_service_selectors_are_refused_on_layer_2() -> None:
+    """A selector is acceptable only if it matches every Service, or its advertisement has no pool."""
+    with pytest.raises(FormatError, match="some has serviceSelectors"):
+        read(pool(), made(LAYER_2, "some", serviceSelectors=[match(public="yes")]))
+
+    unused = made(LAYER_2, "unused", ipAddressPools=["gone"], serviceSelectors=[match(public="yes")])
+    tables, _ = read(pool(), made(LAYER_2, "all", serviceSelectors=[{}]), unused)
+    assert tables["lan"]["services"] == "local"
+
+
+@pytest.mark.parametrize(
+    ("labels", "expected"),
+    [
+        ({"room": "a"}, {("192.0.2.1", 200), ("192.0.2.3", 200)}),
+        ({"room": "b"}, {("192.0.2.1", 100)}),
+        ({"room": "b", "edge": "y"}, {("192.0.2.1", 100), ("192.0.2.2", None)}),
+        ({"room": "c"}, set()),
+    ],
+)
+def test_advertisements_keep_their_nodes(labels: dict[str, str], expected: set[object]) -> None:
+    """A node advertises to the same peers as its speaker did, with the same local preference."""
+    edge = {"matchExpressions": [{"key": "edge", "operator": "Exists"}], **match(room="b")}
+    objects = [
+        pool(),
+        made("BGPPeer", "core", **ROUTER),
+        made("BGPPeer", "provider", **{**ROUTER, "peerAddress": "192.0.2.2"}),
+        made("BGPPeer", "rack", **{**ROUTER, "peerAddress": "192.0.2.3"}, nodeSelectors=[match(room="a")]),
+        made(BGP, "a", peers=["core", "rack"], localPref=200, nodeSelectors=[match(room="a")]),
+        made(BGP, "b", peers=["core", "rack"], localPref=100, nodeSelectors=[match(room="b")]),
+        made(BGP, "edge", peers=["provider"], nodeSelectors=[edge]),
+    ]
+
+    conversion = read_metallb(objects, bgp=True)
+
+    templates = filter(None, (read_template(dict(item)) for item in conversion.templates))
+    routers = [router for it in templates if it.nodes.matches(labels) for router in routers_of(it.spec)]
+    assert expected == {
+        (neighbor["address"], entry.get("localPref"))
+        for router in routers
+        for neighbor in router["neighbors"]
+        if neighbor["toAdvertise"]["allowed"]["prefixes"]
+        for entry in neighbor["toAdvertise"].get("withLocalPref", [{}])
+    }
 
 
 def test_a_pool_with_both_advertisements_cannot_use_frr_k8s() -> None:

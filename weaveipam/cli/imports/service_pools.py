@@ -7,6 +7,7 @@ weaveipam.
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Mapping
 from contextlib import suppress
@@ -14,7 +15,7 @@ from typing import Any
 
 from ring.address import Family, Range, union
 from weaveipam.cli.cluster_requests import require_current_pools
-from weaveipam.cli.common import Failure, Refused, ask, ask_with_consensus
+from weaveipam.cli.common import Failure, Refused, ask, ask_with_consensus, note
 from weaveipam.cli.imports.addresses import POOL_COLUMNS, Outcome
 from weaveipam.cli.imports.announcers import find_announcers
 from weaveipam.cli.imports.pod_pools import CONSENSUS_TIMEOUT_S, CREATED, EXISTS
@@ -36,6 +37,8 @@ _SETTINGS = (
     "announcer_interfaces",
 )
 """The pool settings that an import sets. Each is also a field of `Pool`."""
+_AMBIGUOUS_STRING = re.compile(r"(?:[yYnN]|[-+]?[\d.][\w+-]*(?:\.[\w+-]*)?)$")
+"""Matches the booleans and numbers of kubectl's YAML parser, such as `y` and `1e3`."""
 
 
 class _ExistingPools:
@@ -107,12 +110,19 @@ def create_pools(conversion: Conversion, *, dry_run: bool, wait: bool) -> None:
 
 
 def print_templates(conversion: Conversion) -> None:
-    """Prints the templates as a manifest. Raises Failure if there are none."""
+    """Prints the templates as a manifest, and the gaps as notes. Raises Failure if there is no template."""
     import yaml  # noqa: PLC0415 - slow to import, and rarely used
 
     if not conversion.templates:
         raise Failure("there is no BGPPeer, so no template is needed. If you have peers, import them too")
-    print(yaml.safe_dump_all(conversion.templates, sort_keys=False), end="")
+    for gap in conversion.gaps:
+        note(": ".join(filter(None, gap)))
+
+    class Dumper(yaml.SafeDumper):
+        """Also quotes the strings that only kubectl would read as another type."""
+
+    Dumper.add_implicit_resolver("tag:yaml.org,2002:null", _AMBIGUOUS_STRING, None)
+    print(yaml.dump_all(conversion.templates, Dumper=Dumper, sort_keys=False), end="")
 
 
 def _create(table: Mapping[str, Any], existing: _ExistingPools, *, dry_run: bool) -> tuple[str, str]:

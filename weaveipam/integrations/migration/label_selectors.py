@@ -88,6 +88,29 @@ def merge_alternatives(selectors: Sequence[Selector]) -> tuple[Selector, list[Se
         others = unmerged
 
 
+def intersect(first: Selector, second: Selector) -> Selector | None:
+    """Returns the selector for `first AND second`, or None if they require different values of a label."""
+    requirements = {*first.requirements, *second.requirements}
+    allowed: dict[str, set[str]] = {}
+    for key, operator, values in requirements:
+        if operator is Operator.IN:
+            allowed.setdefault(key, set(values)).intersection_update(values)
+    return Selector(tuple(sorted(requirements))) if all(allowed.values()) else None
+
+
+def format_selector(selector: Selector) -> Object:
+    """Returns a selector in the format of Kubernetes objects."""
+    names = {operator: name for name, operator in KUBERNETES_OPERATORS.items()}
+    labels: dict[str, str] = {}
+    expressions = []
+    for key, operator, values in selector.requirements:
+        if operator is Operator.IN and len(values) == 1 and key not in labels:
+            labels[key] = values[0]
+        else:
+            expressions.append({"key": key, "operator": names[operator], "values": list(values)})
+    return {key: it for key, it in (("matchLabels", labels), ("matchExpressions", expressions)) if it}
+
+
 def _merge_pair(first: Selector, second: Selector) -> Selector | None:
     """Returns a selector that is equivalent to `first OR second`, or None if they cannot be merged."""
     first_set, second_set = set(first.requirements), set(second.requirements)

@@ -122,6 +122,8 @@ class _Advertisement(NamedTuple):
     """One or more node selectors, any of which may match."""
     interfaces: frozenset[str]
     """The interfaces on which to announce, or empty for all interfaces."""
+    selects_services: bool
+    """Whether it applies to only some Services of its pools."""
 
 
 def read_metallb(objects: Sequence[Object], *, layer2: bool = False, bgp: bool = False) -> Conversion:
@@ -132,8 +134,8 @@ def read_metallb(objects: Sequence[Object], *, layer2: bool = False, bgp: bool =
     Likewise, pools with only BGPAdvertisements get `bgp` or `remote`.
 
     Raises:
-        FormatError: there is no pool, or an object is invalid. MetalLB also rejects its entire configuration
-            if one object is invalid.
+        FormatError: there is no pool, an object is invalid, or weaveipam would advertise addresses or routes
+            that MetalLB does not. MetalLB also rejects its entire configuration if one object is invalid.
     """
     by_kind, facts = group_by_kind(objects, VERSIONS, _KINDS | _BGP_KINDS if bgp else _KINDS)
     pools = _by_name(by_kind[POOL])
@@ -176,17 +178,21 @@ def _templates(
     gaps: list[Gap],
 ) -> list[Object]:
     """Returns the templates for the pools in `bgp` mode, and adds the gaps of the peers."""
-    prefixes: dict[str, list[str]] = {}
+    items = {name_of(item): item for item in by_kind[BGP]}
+    advertised = []
     for table in (table for table in tables if table["services"] == "bgp"):
-        for advertisement in by_pool[table["name"]]:
-            prefixes.setdefault(advertisement.name, []).extend(_cidrs(table["ranges"]))
+        advertisements, prefixes = by_pool[table["name"]], list(_cidrs(table["ranges"]))
+        # If the advertisements have the same nodes, the pool's announcer selector is sufficient.
+        is_uniform = len({frozenset(it.nodes) for it in advertisements}) == 1
+        for it in advertisements:
+            nodes = [Selector()] if is_uniform else it.nodes
+            advertised.append(Advertised(items[it.name], prefixes, nodes))
     peers = _by_name(by_kind[PEER])
-    if prefixes and not peers:
+    if advertised and not peers:
         gaps.append(Gap(PEER, "", "none was read, so there is no template. Import these objects too"))
     detail = "MetalLB does not pass it to FRR-K8s. If you need it, add it to the template after the migration"
     for item in peers.values():
         gaps += [Gap(name_of(item), key, detail) for key in UNUSED_PEER_KEYS if item.get("spec", {}).get(key)]
-    advertised = [Advertised(it, prefixes.get(name_of(it), ())) for it in _by_name(by_kind[BGP]).values()]
     return make_templates(peers, _by_name(by_kind[PROFILE]), by_kind[COMMUNITY], advertised)
 
 
@@ -275,6 +281,7 @@ def _unserved_classes(services: Iterable[Object]) -> Iterator[Gap]:
 
 def _advertisement(item: Object) -> _Advertisement:
     spec, is_layer_2 = mapping_field(item, "spec"), item["kind"] == LAYER_2
+    services = read_selectors(spec, "serviceSelectors")
     return _Advertisement(
         name_of(item),
         is_layer_2,
@@ -282,6 +289,7 @@ def _advertisement(item: Object) -> _Advertisement:
         read_selectors(spec, "ipAddressPoolSelectors"),
         read_selectors(spec, "nodeSelectors") or [Selector()],
         frozenset(map(label_text, list_field(spec, "interfaces") if is_layer_2 else ())),
+        bool(services) and Selector() not in services,
     )
 
 
@@ -289,17 +297,11 @@ def _advertisement_gaps(item: Object, pools: Mapping[str, Object], *, bgp: bool)
     spec, name = mapping_field(item, "spec"), name_of(item)
     if missing := [pool for pool in map(label_text, list_field(spec, "ipAddressPools")) if pool not in pools]:
         yield Gap(name, "ipAddressPools", f"there is no {POOL} {', '.join(missing)}")
-    if spec.get("serviceSelectors"):
-        yield Gap(name, "serviceSelectors", "nodes announce all Services of its pools. Use separate pools")
     if spec.get("preferredNodeSelectors"):
         yield Gap(name, "preferredNodeSelectors", "nodes with a ready endpoint are preferred instead")
     for key, default in _BGP_DEFAULTS.items():
-        if spec.get(key) in (None, default):
-            continue
-        if not bgp:
+        if not bgp and spec.get(key) not in (None, default):
             yield Gap(name, key, _BGP_ADVICE)
-        elif key.startswith("aggregation"):
-            yield Gap(name, key, "nodes advertise each address alone. Aggregate on the router")
 
 
 def _read_bool(spec: Object, key: str, *, default: bool) -> bool:
@@ -373,6 +375,12 @@ def _announcement_settings(
     """Returns the pool settings for announcing (mode, nodes and interfaces), given its advertisements."""
     if not advertisements:
         return {"services": "none"}
+    if selective := next((it.name for it in advertisements if it.selects_services), None):
+        raise FormatError(
+            f"{selective} has serviceSelectors, but weaveipam would announce every Service of the pool. "
+            "Split the pool so that the addresses of the selected Services have their own IPAddressPool, and "
+            "replace serviceSelectors with ipAddressPools"
+        )
     name = name_of(item)
     layer_2 = [advertisement for advertisement in advertisements if advertisement.is_layer_2]
     gaps += [
@@ -401,9 +409,6 @@ def _announcement_settings(
     if len(interfaces) > 1 and len({tuple(advertisement.nodes) for advertisement in layer_2}) > 1:
         detail = "its advertisements differ. Each of their nodes may now use the interfaces of all of them"
         gaps.append(Gap(name, "interfaces", detail))
-    if mode == "bgp" and len({tuple(advertisement.nodes) for advertisement in advertisements}) > 1:
-        detail = "its advertisements differ. Each of their nodes now gets the settings of all of them"
-        gaps.append(Gap(name, "nodeSelectors", detail))
     names = sorted(frozenset().union(*interfaces)) if all(interfaces) else []
     nodes = [selector for advertisement in advertisements for selector in advertisement.nodes]
     return {

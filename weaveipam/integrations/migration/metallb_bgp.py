@@ -9,15 +9,21 @@ Source: `internal/bgp/frrk8s/frrk8s.go` and `internal/config/config.go` of metal
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import product
 from typing import Any, NamedTuple
 
 from weaveipam.config.cluster_facts import TEMPLATE_LABEL
+from weaveipam.core.protocol.selectors import Selector
 from weaveipam.integrations.migration.cluster import Object, list_field, mapping_field, prefix_errors
 from weaveipam.integrations.migration.entries import FormatError, quote_short
-from weaveipam.integrations.migration.label_selectors import label_text, read_selectors
+from weaveipam.integrations.migration.label_selectors import (
+    format_selector,
+    intersect,
+    label_text,
+    read_selectors,
+)
 
 _NEIGHBOR_KEYS = {
     "peerAddress": "address",
@@ -42,10 +48,19 @@ _KEEPALIVES_PER_HOLD_TIME = 3
 
 
 class Advertised(NamedTuple):
-    """A BGPAdvertisement, with the CIDRs of its pools."""
+    """A BGPAdvertisement, with the CIDRs of one of its pools."""
 
     item: Object
     prefixes: Sequence[str]
+    nodes: Sequence[Selector]
+    """Which of the pool's announcers it applies to. Any of the selectors may match."""
+
+
+class _Session(NamedTuple):
+    """A BGPPeer, and what one template advertises to it."""
+
+    peer: Object
+    advertised: list[Advertised]
 
 
 def make_templates(
@@ -54,20 +69,19 @@ def make_templates(
     communities: Iterable[Object],
     advertised: Sequence[Advertised],
 ) -> list[Object]:
-    """Returns one template for each node selector of the peers. Raises FormatError."""
+    """
+    Returns one template for each node selector of the peers. Raises FormatError.
+
+    An advertisement that applies to only some of a pool's announcers gets further templates for its nodes.
+    FRR-K8s merges the copies on each node, so the node advertises exactly what its speaker did.
+    """
     aliases = dict(alias for item in communities for alias in _aliases(item))
-    by_selector: dict[str, list[Object]] = {}
-    for peer in peers.values():
-        with prefix_errors(peer):
-            spec = mapping_field(peer, "spec")
-            read_selectors(spec, "nodeSelectors")
-            for selector in list_field(spec, "nodeSelectors") or [{}]:
-                by_selector.setdefault(json.dumps(selector, sort_keys=True), []).append(peer)
     templates: list[Object] = []
-    for number, (text, group) in enumerate(by_selector.items(), 1):
-        selector = json.loads(text)
+    for number, (nodes, sessions) in enumerate(_group_by_nodes(peers, advertised).items(), 1):
+        group = [session.peer for session in sessions.values()]
+        selector = dict(format_selector(nodes))
         selector["matchLabels"] = {**mapping_field(selector, "matchLabels"), TEMPLATE_LABEL: "true"}
-        bgp = {"routers": _routers(group, advertised, aliases)}
+        bgp = {"routers": _routers(sessions.values(), aliases)}
         if used := _used_profiles(group, profiles):
             bgp["bfdProfiles"] = used
         metadata = {
@@ -77,6 +91,27 @@ def make_templates(
         kind = {"apiVersion": "frrk8s.metallb.io/v1beta1", "kind": "FRRConfiguration"}
         templates.append({**kind, "metadata": metadata, "spec": {"nodeSelector": selector, "bgp": bgp}})
     return templates
+
+
+def _group_by_nodes(
+    peers: Mapping[str, Object], advertised: Sequence[Advertised]
+) -> dict[Selector, dict[str, _Session]]:
+    """Returns the sessions of each template by the peer's name, indexed by the template's node selector."""
+    groups: dict[Selector, dict[str, _Session]] = {}
+    peer_selectors = []
+    for name, peer in peers.items():
+        with prefix_errors(peer):
+            for selector in read_selectors(mapping_field(peer, "spec"), "nodeSelectors") or [Selector()]:
+                groups.setdefault(selector, {})[name] = _Session(peer, [])
+                peer_selectors.append((name, selector))
+    for entry in advertised:
+        with prefix_errors(entry.item):
+            names = [label_text(name) for name in list_field(mapping_field(entry.item, "spec"), "peers")]
+        for (name, selector), nodes in product(peer_selectors, entry.nodes):
+            if (not names or name in names) and (both := intersect(selector, nodes)) is not None:
+                session = groups.setdefault(both, {}).setdefault(name, _Session(peers[name], []))
+                session.advertised.append(entry)
+    return groups
 
 
 def _aliases(item: Object) -> Iterator[tuple[str, str]]:
@@ -99,13 +134,11 @@ def _used_profiles(peers: Sequence[Object], profiles: Mapping[str, Object]) -> l
     return list(used.values())
 
 
-def _routers(
-    peers: Sequence[Object], advertised: Sequence[Advertised], aliases: Mapping[str, str]
-) -> list[Object]:
+def _routers(sessions: Iterable[_Session], aliases: Mapping[str, str]) -> list[Object]:
     routers: dict[str, dict[str, Any]] = {}
-    for peer in peers:
+    for peer, advertised in sessions:
         with prefix_errors(peer):
-            spec = peer["spec"]
+            spec = mapping_field(peer, "spec")
             if not spec.get("myASN") or not (spec.get("peerAddress") or spec.get("interface")):
                 raise FormatError("it needs myASN, and either peerAddress or interface")
             neighbor = {**_renamed(spec, _NEIGHBOR_KEYS), **_timers(spec)}
@@ -143,13 +176,13 @@ def _to_advertise(peer: Object, advertised: Sequence[Advertised], aliases: Mappi
     allowed: set[str] = set()
     by_community: dict[str, set[str]] = {}
     by_preference: dict[Any, set[str]] = {}
-    for item, all_prefixes in advertised:
+    for item, all_prefixes, _ in advertised:
         with prefix_errors(item):
             spec = mapping_field(item, "spec")
-            names = [label_text(name) for name in list_field(spec, "peers")]
             prefixes = [prefix for prefix in all_prefixes if _carries(peer["spec"], prefix)]
-            if not prefixes or (names and label_text(peer["metadata"]["name"]) not in names):
+            if not prefixes:
                 continue
+            _require_host_routes(spec, prefixes)
             allowed.update(prefixes)
             for text in map(label_text, list_field(spec, "communities")):
                 if ":" not in (community := aliases.get(text, text)):
@@ -157,11 +190,30 @@ def _to_advertise(peer: Object, advertised: Sequence[Advertised], aliases: Mappi
                 by_community.setdefault(community, set()).update(prefixes)
             if preference := spec.get("localPref"):
                 by_preference.setdefault(preference, set()).update(prefixes)
+                if others := [
+                    key for key, it in by_preference.items() if key != preference and it & {*prefixes}
+                ]:
+                    raise FormatError(
+                        f"localPref is {preference}, but another advertisement has {others[0]} for the same "
+                        "pool, peer and nodes, which FRR-K8s rejects. Remove one of the two values"
+                    )
     attributes = {
         "withCommunity": [{"community": key, "prefixes": sorted(it)} for key, it in by_community.items()],
         "withLocalPref": [{"localPref": key, "prefixes": sorted(it)} for key, it in by_preference.items()],
     }
     return {"allowed": {"prefixes": sorted(allowed)}, **{key: it for key, it in attributes.items() if it}}
+
+
+def _require_host_routes(spec: Object, prefixes: Iterable[str]) -> None:
+    """Raises FormatError if an advertisement aggregates these prefixes."""
+    for prefix in prefixes:
+        key, length = ("aggregationLengthV6", 128) if ":" in prefix else ("aggregationLength", 32)
+        if spec.get(key) not in (None, length):
+            raise FormatError(
+                f"{key} is {spec[key]}, but weaveipam advertises only host routes. If its peers should get "
+                f"host routes, remove {key}. Otherwise advertise the aggregate with an ordinary "
+                "FRRConfiguration, and then delete this advertisement"
+            )
 
 
 def _carries(peer: Object, prefix: str) -> bool:

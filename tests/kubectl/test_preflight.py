@@ -173,7 +173,9 @@ def test_what_must_change_first(user: Operator) -> None:
     assert "Set its clusterCIDR to 10.32.0.0/13" in user.preflight("pod-network", 4)[1]
     assert "has no pod network" in user.preflight("services", 4)[1]
     user.init("10.244.0.0/16", "ipvs")
-    assert "without strictARP" in user.preflight("pod-network services", 4)[1]
+    command, report = user.preflight("pod-network services", 4)
+    assert "without strictARP" in report
+    user.render(command, "pod-network services", 4)
     assert "clusterCIDR to 10.8.0.0/16" in user.preflight("pod-network --pod-cidr 10.8.0.0/16", 4)[1]
     for cidr, words in (("10.0.0.0/8", "overlaps the Service CIDR"), ("192.0.2.0/24", "of node a")):
         command, report = user.preflight(f"pod-network --pod-cidr {cidr}", 4)
@@ -326,6 +328,7 @@ def test_bgp_needs_a_peer_of_metallb_and_a_recent_frr_k8s(user: Operator) -> Non
         user.run("kubectl get crd -o name | grep metallb.io | xargs kubectl delete")
 
 
+@needs_helm
 @pytest.mark.slow
 def test_only_the_allocator_of_purelb_must_be_stopped(user: Operator) -> None:
     """PureLB's agents keep announcing during the installation, but two allocators must never run."""
@@ -336,20 +339,24 @@ def test_only_the_allocator_of_purelb_must_be_stopped(user: Operator) -> None:
 
     user.run("kubectl -n kube-system scale deployment allocator --replicas 0")
     command, report = user.preflight("services")
-    assert "helm install" in command
+    user.render(command, "services")
     assert '"Migrate from PureLB"' in " ".join(report.split())
 
 
+@needs_helm
 @pytest.mark.slow
 def test_nodes_that_report_one_address(user: Operator) -> None:
     """As with Vagrant, the kubelets need `--node-ip`. The address of a dead node may be reused."""
     dead = node(name="dead")
     dead["status"]["conditions"] = [{"type": "Ready", "status": "Unknown"}]
     user.create(node(), dead)
-    assert "--node-ip" not in user.preflight("pod-network --pod-cidr 10.244.0.0/16")[1]
+    arguments = "pod-network --pod-cidr 10.244.0.0/16"
+    command, report = user.preflight(arguments)
+    assert "--node-ip" not in report
+    user.render(command, arguments)
 
     user.create(node(name="b"))
-    report = " ".join(user.preflight("pod-network --pod-cidr 10.244.0.0/16", 4)[1].split())
+    report = " ".join(user.preflight(arguments, 4)[1].split())
     assert "2 nodes, such as a and b, all have the address 192.0.2.1" in report
     assert "--node-ip" in report
 
@@ -399,7 +406,10 @@ def test_kube_proxy_in_another_namespace(user: Operator) -> None:
     proxy = daemon_set("kube-proxy", config_map="proxy-config", args=["--config=/config/proxy.yaml"])
     user.create(proxy, config_map("proxy-config", {"proxy.yaml": "mode: nftables\n"}), namespace="default")
 
-    assert "nftables" in user.preflight("services", 4)[1]
+    command, report = user.preflight("services", 4)
+
+    assert "nftables" in report
+    user.render(command, "services", 4)
 
 
 @needs_helm
@@ -415,7 +425,8 @@ def test_a_user_with_few_permissions(user: Operator) -> None:
     command, report = user.preflight("pod-network --as jo", 4)
 
     assert ("", True, False) == (command, "- configmap/kubeadm-config\n" in report, "- nodes\n" in report)
-    assert "{10.244.0.0/16}" in user.preflight("pod-network --as jo --pod-cidr 10.244.0.0/16", 4)[0]
+    arguments = "pod-network --as jo --pod-cidr 10.244.0.0/16"
+    assert "10.244.0.0/16" in user.render(user.preflight(arguments, 4)[0], arguments, 4)
 
 
 @needs_helm
@@ -430,6 +441,7 @@ def test_a_feature_is_added_to_a_release(user: Operator) -> None:
     read_values = "helm get values ipam -n kube-system -o json"
     before = json.loads(user.run(read_values))
 
+    assert {"services": {"enabled": True}} == yaml.safe_load(user.preflight("services -o values")[0])
     user.run(user.preflight("services")[0])
 
     assert before | {"services": {"enabled": True}} == json.loads(user.run(read_values))

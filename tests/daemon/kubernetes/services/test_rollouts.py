@@ -8,7 +8,6 @@ from collections.abc import Callable
 
 import pytest
 
-from weaveipam.daemon.kubernetes.services import rollouts
 from weaveipam.daemon.kubernetes.services.endpoints import SERVICE_NAME, EndpointCache, reduce_slice
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.rollouts import OVERLAP_S, Rollouts
@@ -52,9 +51,8 @@ def test_other_services_are_not_affected(service: AnnouncedService) -> None:
     assert Rollouts().extend(service, "B", "AB", 0)[1] == math.inf
 
 
-async def test_the_end_of_the_overlap_causes_an_election(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_end_of_the_overlap_causes_an_election() -> None:
     """No EndpointSlice changes at that moment, so the cache needs a timer."""
-    monkeypatch.setattr(rollouts, "OVERLAP_S", 0.05)
     notes: asyncio.Queue[Callable[[Changes], None]] = asyncio.Queue()
     changed = asyncio.Event()
 
@@ -69,7 +67,7 @@ async def test_the_end_of_the_overlap_causes_an_election(monkeypatch: pytest.Mon
         changed.clear()
         return [*(cache.attach(WEB) or WEB).endpoints]
 
-    cache = EndpointCache(watch, lambda _: changed.set())
+    cache = EndpointCache(watch, lambda _: changed.set(), overlap_s=0.05)
     cache.update_wanted([WEB.name], ())
     async with in_background(cache.follow()):
         note = await notes.get()

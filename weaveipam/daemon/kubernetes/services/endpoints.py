@@ -16,7 +16,7 @@ from hashlib import blake2b
 from typing import TypeAlias
 
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
-from weaveipam.daemon.kubernetes.services.rollouts import Rollouts
+from weaveipam.daemon.kubernetes.services.rollouts import OVERLAP_S, Rollouts
 from weaveipam.kube.client import ANY_VERSION, Client, Object
 from weaveipam.kube.discovery import SLICES, node_of
 from weaveipam.kube.objects import only_identity
@@ -66,10 +66,15 @@ class EndpointCache:
         watch: Runs one watch of EndpointSlices.
         changed: Called with the Services, as `NAMESPACE/NAME`, for which `attach` may have a new result.
         pause_s: Minimum seconds between two replacements of a watch.
+        overlap_s: Seconds for which a terminating pod keeps its BGP route beside a new one.
     """
 
     def __init__(
-        self, watch: Watch, changed: Callable[[Iterable[str]], None], pause_s: float = PAUSE_S
+        self,
+        watch: Watch,
+        changed: Callable[[Iterable[str]], None],
+        pause_s: float = PAUSE_S,
+        overlap_s: float = OVERLAP_S,
     ) -> None:
         self._pause_s = pause_s
         self._watch = watch
@@ -84,7 +89,7 @@ class EndpointCache:
         self._due = asyncio.Event()
         self._initial: Collection[str] | None = None
         """The initial Service names whose endpoints have not been listed yet. None until `follow` has run."""
-        self._rollouts = Rollouts()
+        self._rollouts = Rollouts(overlap_s)
 
     @property
     def is_complete(self) -> bool:

@@ -29,7 +29,8 @@ class _Seen(NamedTuple):
 class Rollouts:
     """Remembers where the endpoints of the `Local` Services in `bgp` mode were."""
 
-    def __init__(self) -> None:
+    def __init__(self, overlap_s: float = OVERLAP_S) -> None:
+        self._overlap_s = overlap_s
         self._seen: dict[str, _Seen] = {}
 
     def extend(
@@ -54,7 +55,7 @@ class Rollouts:
             return service, math.inf
         # The first endpoints are old, unless the Service is new, and then it has no route to keep.
         ready_at = {node: before.ready_at.get(node, now) if before else -math.inf for node in ready}
-        until = min(ready_at.values(), default=-math.inf) + OVERLAP_S
+        until = min(ready_at.values(), default=-math.inf) + self._overlap_s
         kept = {*before.nodes}.intersection(serving).difference(ready) if before and now < until else ()
         if kept:
             service = service._replace(endpoints=sorted({*service.endpoints, *kept}))

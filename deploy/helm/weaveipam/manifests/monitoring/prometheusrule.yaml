@@ -105,6 +105,16 @@ spec:
             description: Run `weaveipam check` on that node to see the cause and the fix.
             runbook: docs/monitoring.md#weaveipamclusterproblem
 
+        - alert: WeaveipamTaskFailing
+          expr: max by (job, instance) (weaveipam_findings{kind="task-failing"})
+          for: 3m
+          labels:
+            severity: critical
+          annotations:
+            summary: "A part of the daemon on {{ $labels.instance }} keeps failing."
+            description: Run `weaveipam check` on that node to see which part, and report the bug.
+            runbook: docs/monitoring.md#weaveipamtaskfailing
+
         - alert: WeaveipamConflict
           expr: weaveipam_conflicts > 0
           for: 1h

@@ -108,7 +108,11 @@ async def test_sharing(any_kubeconfig: Path, daemon: Daemon) -> None:
         await cluster.delete(SERVICES, "a")
         await cluster.served("c", "192.0.2.0")
         (allocation,) = daemon.ask("GET", "/v1/allocations")
-        assert allocation["labels"] == {"weaveipam.io/sharing-key": "web ü", MANAGED_BY_LABEL: "services"}
+        first = {"namespace": "sharing", "service": "a"}  # for the history
+        assert (
+            allocation["labels"]
+            == {"weaveipam.io/sharing-key": "web ü", MANAGED_BY_LABEL: "services"} | first
+        )
         await annotate(cluster, "b", {SHARING: None})
         await cluster.served("b", "192.0.2.1")
         await annotate(cluster, "c", {SHARING: None})

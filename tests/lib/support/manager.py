@@ -115,6 +115,7 @@ async def managing(
         )
         register(manager)
         async with in_background(manager.run()) as task:
-            await asyncio.sleep(0)  # the tasks of the controllers are created
+            await asyncio.sleep(0)  # the controllers' supervisors are created
+            await asyncio.sleep(0)  # and then their tasks
             await asyncio.sleep(0)  # and those that need nothing installed have started
             yield ManagerRun(manager, clock, reports, task)

@@ -68,6 +68,19 @@ def test_every_prefix_is_replaced() -> None:
     assert template.spec["bgp"]["routers"][0]["prefixes"] == whole
 
 
+def test_a_router_advertises_the_prefixes_that_it_imports() -> None:
+    """The importing router may come first, and need not list any prefix itself."""
+    whole = ["10.0.0.0/24"]
+    neighbors = [{"toAdvertise": {"allowed": {"prefixes": whole}}}]
+    routers = [{"vrf": "red", "imports": [{"vrf": "default"}], "neighbors": neighbors}, {"prefixes": whole}]
+
+    spec = Template("t", Selector(), {"bgp": {"routers": routers}}).spec_for("host", [ip_address("10.0.0.1")])
+
+    red, default = spec["bgp"]["routers"]
+    assert red["neighbors"][0]["toAdvertise"]["allowed"]["prefixes"] == default["prefixes"] == ["10.0.0.1/32"]
+    assert red["prefixes"] == []
+
+
 def test_names_are_distinct_and_valid() -> None:
     """Node names can have 253 characters, but label values only 63."""
     long = "n" * 250

@@ -18,7 +18,7 @@ from weaveipam.config.cluster_facts import TEMPLATE_LABEL
 from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.fitness import NOT_ADVERTISING, Fault
 from weaveipam.core.protocol.wording import listed
-from weaveipam.daemon.kubernetes.bgp.templates import Template, routers_of, uncovered
+from weaveipam.daemon.kubernetes.bgp.templates import Template, available_prefixes, routers_of, uncovered
 from weaveipam.daemon.kubernetes.services.model import Advertising
 from weaveipam.kube.client import Object
 
@@ -140,8 +140,10 @@ def _sessions(spec: Object) -> Iterator[tuple[Peer, list[str]]]:
     for router in routers_of(spec):
         for neighbor in router.get("neighbors") or ():
             allowed = (neighbor.get("toAdvertise") or {}).get("allowed") or {}
-            source = router if allowed.get("mode") == "all" else allowed
-            addresses = [prefix.partition("/")[0] for prefix in source.get("prefixes") or ()]
+            prefixes = allowed.get("prefixes") or ()
+            if allowed.get("mode") == "all":
+                prefixes = available_prefixes(router, spec)
+            addresses = [prefix.partition("/")[0] for prefix in prefixes]
             if (address := neighbor.get("address")) and not neighbor.get("dualStackAddressFamily"):
                 addresses = [it for it in addresses if _version(it) == _version(address)]
             yield _peer(address or neighbor.get("interface", ""), router.get("vrf", "")), addresses

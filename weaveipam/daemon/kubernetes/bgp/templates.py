@@ -47,7 +47,11 @@ class Template(NamedTuple):
         """Returns the spec of a node's copy, in which each prefix is replaced by the addresses inside it."""
         spec = {**copy.deepcopy(self.spec), "nodeSelector": {"matchLabels": {HOSTNAME_LABEL: hostname}}}
         for router in routers_of(spec):
-            announced = _replace_prefixes(router, addresses)
+            _replace_prefixes(router, addresses)
+        by_prefix = {_host_prefix(address): address for address in addresses}
+        for router in routers_of(spec):
+            available = set(available_prefixes(router, spec))
+            announced = [address for prefix, address in by_prefix.items() if prefix in available]
             for neighbor in router.get("neighbors") or ():
                 _restrict(neighbor.get("toAdvertise") or {}, announced)
         return spec
@@ -74,6 +78,13 @@ def uncovered(pool: Pool, templates: Sequence[Template]) -> Iterator[tuple[Famil
 def routers_of(spec: Object) -> Sequence[Object]:
     """Returns the routers in the spec of a template or a copy."""
     return (spec.get("bgp") or {}).get("routers") or ()
+
+
+def available_prefixes(router: Object, spec: Object) -> list[str]:
+    """Returns the prefixes that a router can advertise: its own, and those of the VRFs that it imports."""
+    imported = {entry.get("vrf") or "default" for entry in router.get("imports") or ()}
+    sources = (it for it in routers_of(spec) if it is router or (it.get("vrf") or "default") in imported)
+    return [prefix for source in sources for prefix in source.get("prefixes") or ()]
 
 
 def copy_name(template: str, node: str) -> str:
@@ -110,8 +121,12 @@ def _replace_prefixes(entry: Object, addresses: Sequence[Address]) -> list[Addre
     """Replaces the `prefixes` of an entry with the addresses inside them, and returns those."""
     networks = list(_networks(entry.get("prefixes")))
     inside = [address for address in addresses if any(address in network for network in networks)]
-    entry["prefixes"] = [f"{address}/{address.max_prefixlen}" for address in inside]
+    entry["prefixes"] = [_host_prefix(address) for address in inside]
     return inside
+
+
+def _host_prefix(address: Address) -> str:
+    return f"{address}/{address.max_prefixlen}"
 
 
 def _restrict(advertise: Object, addresses: Sequence[Address]) -> None:

@@ -15,7 +15,7 @@ from simulations.testbeds.installation import define
 from support import bgp
 from support.bgp import NAMESPACE, V4, V6
 from weaveipam.kube import frr
-from weaveipam.kube.client import Object
+from weaveipam.kube.client import NODES, Object
 from weaveipam.kube.service_status import SERVICES, Announced
 
 pytestmark = [
@@ -92,3 +92,34 @@ def test_copies_follow_the_cluster(cluster: AnnouncingCluster) -> None:
     wait_for_prefixes(cluster, [])
     cluster.daemons["node-1"].ask("DELETE", "/v1/pools/routed")
     wait_for_prefixes(cluster)
+
+
+def test_a_node_withdraws_and_reports_its_own_failures(cluster: AnnouncingCluster) -> None:
+    """A Node without a network withdraws its addresses, and a reload that FRR rejects is reported."""
+    node_states = bgp.minimal_crd(frr.NODE_STATES)
+    node_states["spec"]["scope"] = "Cluster"
+    cluster.administer(lambda client: define(client, bgp.minimal_crd(frr.CONFIGURATIONS), node_states))
+    template = bgp.guide_objects()["FRRConfiguration"]
+    cluster.administer(lambda client: client.create(frr.CONFIGURATIONS, template, NAMESPACE))
+    wait_for_prefixes(cluster, BOTH, [])
+
+    def set_unavailable(status: str) -> None:
+        change = {"status": {"conditions": [{"type": "NetworkUnavailable", "status": status}]}}
+        cluster.administer(lambda client: client.patch(NODES, "node-1", change, part="status"))
+
+    set_unavailable("True")
+    wait_for_prefixes(cluster, [], [])
+    cluster.wait(lambda: outage(cluster, "node-2") == "NoFitNode", "the other node knows of the outage")
+    set_unavailable("False")
+    wait_for_prefixes(cluster, BOTH, [])
+
+    log = 'INFO: Called via "Namespace()"\nline 9: % Unknown command[4]: routr bgp\nERROR: vtysh failed'
+    state = {
+        "apiVersion": frr.NODE_STATES.api_version,
+        "kind": frr.NODE_STATES.name,
+        "metadata": {"name": "node-1"},
+        "status": {"lastConversionResult": "success", "lastReloadResult": log},
+    }
+    cluster.administer(lambda client: client.create(frr.NODE_STATES, state))
+    cluster.wait(lambda: bgp.findings(cluster) == {"bgp-copy-refused"}, "the reload is reported")
+    assert "routr bgp" in str(cluster.daemons["node-1"].ask("GET", "/v1/check"))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from weaveipam.kube.client import CONFIG_MAPS, Client, ForbiddenError, Kind, NotFoundError
+from weaveipam.kube.client import CONFIG_MAPS, Client, ForbiddenError, Kind, NotFoundError, Object
 from weaveipam.kube.service_status import SETTINGS
 
 CONFIGURATIONS = Kind("frrconfigurations", "frrk8s.metallb.io", "v1beta1", "FRRConfiguration")
@@ -18,6 +18,18 @@ ROLE = "weaveipam-bgp"
 """The Role in `deploy/bgp`. It owns the copies, so that Kubernetes deletes them at an uninstall."""
 NAMESPACE_KEY = "frr-k8s-namespace"
 DEFAULT_NAMESPACE = "frr-k8s-system"
+
+
+def is_down_in(pod: Object) -> bool:
+    """
+    Returns whether a pod belongs to FRR-K8s, and its container of FRR is not ready.
+
+    The pod's own readiness would not do, because the sessions survive the failure of its other containers.
+    """
+    status = pod.get("status") or {}
+    is_ready = {entry["name"]: entry.get("ready") for entry in status.get("containerStatuses") or ()}
+    # MetalLB's speaker can have a container `frr` too, but has none called `controller`.
+    return "controller" in is_ready and is_ready.get("frr") is False and status.get("phase") != "Failed"
 
 
 async def find_namespace(client: Client) -> tuple[str, bool]:

@@ -1,8 +1,9 @@
-"""Determines from a Node object whether the node is cordoned or about to be deleted."""
+"""Determines from a Node object whether the node is cordoned, about to be deleted, or without a network."""
 
 from __future__ import annotations
 
 from weaveipam.kube.client import Object
+from weaveipam.kube.objects import condition_of
 
 DELETION_TAINTS = frozenset(
     (
@@ -30,6 +31,11 @@ def taints_of(node: Object) -> set[str]:
 def is_terminating(node: Object) -> bool:
     """Returns whether a Node is being deleted, or is tainted for deletion."""
     return bool(node["metadata"].get("deletionTimestamp") or taints_of(node) & DELETION_TAINTS)
+
+
+def is_network_unavailable(node: Object) -> bool:
+    """Returns whether a Node has the condition `NetworkUnavailable`."""
+    return condition_of(node, "NetworkUnavailable").get("status") == "True"
 
 
 def is_cordoned(node: Object) -> bool:

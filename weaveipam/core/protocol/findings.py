@@ -33,6 +33,7 @@ The cluster scan sees only the text of the kubelet's events, and reports such a 
 """
 OBJECT_UNSERVED = "object-unserved"
 RESERVED_ADDRESS_IN_USE = "reserved-address-in-use"
+BGP_STATUS_UNKNOWN = "bgp-status-unknown"
 SERVICE_UNANNOUNCED = "service-unannounced"
 SYMPTOMS = (REQUESTS_REFUSED, OBJECT_UNSERVED, SERVICE_UNANNOUNCED)
 DETAIL_CHARACTERS_MAX = 1000

@@ -31,7 +31,7 @@ from weaveipam.kube.client import (
     Object,
 )
 from weaveipam.kube.informer import Informer, Source
-from weaveipam.kube.node import is_cordoned, is_terminating
+from weaveipam.kube.node import is_cordoned, is_network_unavailable, is_terminating
 from weaveipam.system import files
 
 UID_NAME = "node-uid"
@@ -55,10 +55,11 @@ class NodeWatch:
         self.addresses: Sequence[str] = ()
         """The `InternalIP` addresses in the Node's status."""
         self.is_cordoned = False
+        self.is_network_unavailable = False
         self.calico: dict[int, str] | None = None
         """Calico's addresses for this node, by IP version. None until the Node has been read."""
         self.on_change: Callable[[], None] = lambda: None
-        """Called when `addresses`, `is_cordoned` or `calico` has changed."""
+        """Called when `addresses`, `is_cordoned`, `is_network_unavailable` or `calico` has changed."""
         self.retry_s = RETRY_S
         # Only the first UID that this watch sees is used, so the initial list must not come from a stale
         # cache. A consistent list is cheap here, because the API server reads only one object.
@@ -92,9 +93,9 @@ class NodeWatch:
 
     async def _apply(self, node: Object) -> None:
         """Stores the Node's current state, and passes it to the daemon."""
-        state = node["addresses"], is_cordoned(node), node["calico"]
-        if (self.addresses, self.is_cordoned, self.calico) != state:
-            self.addresses, self.is_cordoned, self.calico = state
+        state = node["addresses"], is_cordoned(node), node["is_network_unavailable"], node["calico"]
+        if (self.addresses, self.is_cordoned, self.is_network_unavailable, self.calico) != state:
+            self.addresses, self.is_cordoned, self.is_network_unavailable, self.calico = state
             self.on_change()
         uid = node["metadata"]["uid"]
         # This is checked only once per process, because a recreated Node usually gets a new daemon pod.
@@ -184,5 +185,6 @@ def _reduce_node(node: Object) -> Object:
         "metadata": {**identity, "labels": metadata.get("labels") or {}},
         "spec": spec,
         "addresses": addresses,
+        "is_network_unavailable": is_network_unavailable(node),
         "calico": calico.addresses_of(node),
     }

@@ -21,6 +21,7 @@ from weaveipam.core.protocol.effects import Report
 from weaveipam.core.retry import Retry
 from weaveipam.daemon.kubernetes.services import calico, host_ports
 from weaveipam.errors import ConfigError
+from weaveipam.kube import frr
 from weaveipam.kube.client import (
     NAMESPACES,
     PODS,
@@ -154,8 +155,9 @@ class PodCache:
         self._daemon_pods: dict[Key, bool] = {}
         """Whether each weaveipam pod on this node is ready. There can be two during an update."""
         self._calico: dict[Key, calico.Environment] = {}
+        self._frr_down: set[Key] = set()
         self.on_change: Callable[[], None] = lambda: None
-        """Called when `is_daemon_ready` or `calico_pods` has changed."""
+        """Called when `is_daemon_ready`, `calico_pods` or `is_frr_down` has changed."""
         self._namespaces: dict[str, _CachedNamespace] = {}
         self._namespaces_in_use: list[str] = []
         """
@@ -191,7 +193,10 @@ class PodCache:
         before = self._calico.pop(key, None)
         if item and item["calico"] is not None:
             self._calico[key] = item["calico"]
-        if self.is_daemon_ready() != was_ready or self._calico.get(key) != before:
+        has_frr_changed = (key in self._frr_down) != bool(item and item["is_frr_down"])
+        if has_frr_changed:
+            self._frr_down ^= {key}
+        if self.is_daemon_ready() != was_ready or self._calico.get(key) != before or has_frr_changed:
             self.on_change()
         if item is None:
             self._arrivals.pop(key, None)
@@ -218,6 +223,10 @@ class PodCache:
     def is_daemon_ready(self) -> bool:
         """Returns whether this daemon's pod is ready and not being deleted, or True if that is unknown."""
         return not self._daemon_pods or any(self._daemon_pods.values())
+
+    def is_frr_down(self, namespace: str) -> bool:
+        """Returns whether FRR is down in this node's pod of FRR-K8s, which runs in `namespace`."""
+        return any(key[0] == namespace for key in self._frr_down)
 
     def calico_pods(self) -> list[calico.Environment] | None:
         """
@@ -411,6 +420,7 @@ def _reduce_object(item: Object) -> Object:
         "is_ready": condition_of(item, "Ready").get("status") == "True"
         and "deletionTimestamp" not in metadata,
         "calico": calico.environment_of(item),
+        "is_frr_down": frr.is_down_in(item),
         "crio_ports": host_ports.crio_ports_of(item),
     }
 

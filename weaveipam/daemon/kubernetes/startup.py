@@ -76,7 +76,7 @@ def _calico_detections(node: NodeWatch, pods: PodCache) -> list[CalicoDetection]
 def _create_election(
     client: Client, config: Config, ask: Ask, node: NodeWatch, pods: PodCache
 ) -> ElectionDriver:
-    """Returns the Service election, which runs again whenever this Node or its pods change."""
+    """Returns the Service election, which reads this Node and its pods."""
     election = ElectionDriver(
         client,
         config.name,
@@ -87,8 +87,22 @@ def _create_election(
         lambda: node.is_cordoned,
     )
     election.calico = lambda: _calico_detections(node, pods)
-    node.on_change = pods.on_change = election.wake
     return election
+
+
+def _create_advertiser(
+    client: Client, name: str, election: ElectionDriver, node: NodeWatch, pods: PodCache
+) -> Advertiser:
+    """Returns the BGP advertiser. It and the election run again whenever this Node or its pods change."""
+    bgp = Advertiser(client, name, election.wake, pods.is_frr_down, lambda: node.is_network_unavailable)
+    election.advertise, election.bgp_faults = bgp.advertise, lambda: bgp.health.faults
+
+    def wake() -> None:
+        election.wake()
+        bgp.wake()
+
+    node.on_change = pods.on_change = wake
+    return bgp
 
 
 async def start_kubernetes(
@@ -107,8 +121,7 @@ async def start_kubernetes(
     node = NodeWatch(client, config.name, config.data_dir, ask, report)
     pods = PodCache(client, config.name, report)
     services = _create_election(client, config, ask, node, pods)
-    bgp = Advertiser(client, config.name, services.wake)
-    services.advertise, services.bgp_faults = bgp.advertise, lambda: bgp.health.faults
+    bgp = _create_advertiser(client, config.name, services, node, pods)
     advertised.is_service_address = services.has
     checker = Checker(client, keys, ask, services.announcing, refreshes_fast=config.preset == "test")
     stack.callback(checker.close)

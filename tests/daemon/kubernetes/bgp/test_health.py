@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from ipaddress import ip_address
+from itertools import product
 
 from support.bgp import POOL, V4, V6, guide_objects
 from weaveipam.config.pools import parse_pool
@@ -45,6 +46,26 @@ def test_missing_states_mean_that_frr_k8s_does_not_run() -> None:
         health.update(WANTED, seen({}), now)
 
     assert ["reports no BGP session" in it.detail for it in health.findings] == [True, True]
+
+
+def test_sessions_that_cannot_be_read_are_unknown() -> None:
+    """The warning names neither a node nor a peer, so that `check --all` shows it once."""
+    first, second = Health("a"), Health("b")
+    for health, now in product((first, second), (0, GRACE_S)):
+        health.update(WANTED, seen({})._replace(session_states=None), now)
+
+    assert ([it.kind for it in first.findings], first.faults) == (["bgp-status-unknown"], ())
+    assert first.findings == second.findings
+
+
+def test_the_states_of_a_dead_frr_do_not_count() -> None:
+    """FRR-K8s keeps the last state while it cannot ask FRR."""
+    health, stale = Health("a"), seen({"172.30.0.100": "Established", ROUTER_V6: "Established"})
+    for now in (0, GRACE_S):
+        health.update(WANTED, stale._replace(is_frr_down=True), now)
+
+    assert ["FRR is not running" in it.detail for it in health.findings] == [True, True]
+    assert [it.effect for it in health.faults] == ["broken", "broken"]
 
 
 def test_a_refused_copy_affects_only_new_addresses() -> None:

@@ -31,13 +31,31 @@ _NOT_INSTALLED = "FRR-K8s is not installed. Install it, or give the pool another
 
 
 class Advertiser:
-    """Advertises the `bgp` addresses of the node `me`. `faults_changed` is called for `health.faults`."""
+    """
+    Advertises the `bgp` addresses of one node.
 
-    def __init__(self, client: Client, me: str, faults_changed: Callable[[], None]) -> None:
+    Args:
+        client: The API client of the daemon.
+        me: The name of the node.
+        faults_changed: Called when `health.faults` has changed.
+        is_frr_down: Returns whether FRR is down in this node's pod of FRR-K8s, given its namespace.
+        is_network_unavailable: Returns whether the Node has the condition `NetworkUnavailable`.
+    """
+
+    def __init__(
+        self,
+        client: Client,
+        me: str,
+        faults_changed: Callable[[], None],
+        is_frr_down: Callable[[str], bool],
+        is_network_unavailable: Callable[[], bool],
+    ) -> None:
         self.health = Health(me)
         self._client = client
         self._me = me
         self._faults_changed = faults_changed
+        self._is_frr_down = is_frr_down
+        self._is_network_unavailable = is_network_unavailable
         self._wanted: Advertising | None = None
         self._changed = asyncio.Event()
         self._backoff = Backoff(1.0, RETRY_MAX_S)
@@ -45,6 +63,10 @@ class Advertiser:
     def advertise(self, wanted: Advertising | None) -> None:
         """Sets what to advertise. With None, the copies stay as they are."""
         self._wanted = wanted
+        self._changed.set()
+
+    def wake(self) -> None:
+        """Schedules an update. Call it when the result of a callback has changed."""
         self._changed.set()
 
     async def run(self) -> None:
@@ -91,7 +113,7 @@ class Advertiser:
             while True:
                 self._changed.clear()
                 count = copies.write_count
-                is_done = self._wanted is None or await self._update(copies, self._wanted)
+                is_done = self._wanted is None or await self._update(copies, namespace, self._wanted)
                 if is_done:
                     self._backoff.reset()
                 elif await self._has_lost(namespace):
@@ -101,12 +123,14 @@ class Advertiser:
                 await self._wait(due_at - time.monotonic() if is_done else self._backoff.next_s())
                 await asyncio.sleep(SETTLE_S)
 
-    async def _update(self, copies: Copies, wanted: Advertising) -> bool:
+    async def _update(self, copies: Copies, namespace: str, wanted: Advertising) -> bool:
         """Updates the copies and their health. Returns whether all writes have succeeded."""
+        is_unavailable = self._is_network_unavailable()
         try:
-            seen = await copies.update(wanted)
+            seen = await copies.update(wanted._replace(addresses=frozenset()) if is_unavailable else wanted)
         except (ApiError, ConfigError):
             return False
+        seen = seen._replace(is_frr_down=self._is_frr_down(namespace), is_network_unavailable=is_unavailable)
         self._observe(wanted, seen)
         return not seen.refusals
 

@@ -29,6 +29,7 @@ from weaveipam.kube.informer import Informer, Source
 from weaveipam.kube.objects import only_identity
 
 ROLES = Kind("roles", "rbac.authorization.k8s.io", name="Role")
+FAILURE_LENGTH_MAX = 400
 
 
 class Copies:
@@ -52,7 +53,7 @@ class Copies:
         )
         self._templates = Informer(client, others, failed)
         self._own = Informer(client, own, failed)
-        self._states = Informer(client, states, lambda _: None)  # its sessions are then reported as down
+        self._states = Informer(client, states, lambda _: None)  # the sessions are then unknown
         node = Source(frr.NODE_STATES, _reduce_node_state, fields=f"metadata.name={me}", may_lag=True)
         self._node = Informer(client, node, lambda _: None)
         self.informers = self._templates, self._own, self._states, self._node
@@ -78,9 +79,10 @@ class Copies:
                 raise
             except ApiError as error:  # including a timeout, which a hanging webhook causes
                 refusals[name] = _without_passwords(str(error), specs.values())
-        copies, states = [*self._own.objects.values()], [*self._states.objects.values()]
-        result = self._node.objects.get(("", self._me), {}).get("result", "")
-        failure = _without_passwords(result, specs.values()) if copies and result.startswith("failed") else ""
+        copies = [*self._own.objects.values()]
+        states = [*self._states.objects.values()] if self._states.synced.is_set() else None
+        failure = self._node.objects.get(("", self._me), {}).get("failure", "") if copies else ""
+        failure = _without_passwords(failure, specs.values())[:FAILURE_LENGTH_MAX]
         return Observation(templates, copies, states, refusals, failure)
 
     def _specs(self, templates: Sequence[Template], wanted: Advertising) -> Iterator[tuple[str, Object]]:
@@ -123,7 +125,20 @@ def _reduce_to_template(item: Object) -> Object:
 
 
 def _reduce_node_state(item: Object) -> Object:
-    return {**only_identity(item), "result": (item.get("status") or {}).get("lastConversionResult", "")}
+    return {**only_identity(item), "failure": read_failure(item.get("status") or {})}
+
+
+def read_failure(status: Object) -> str:
+    """Returns why the status of an FRRNodeState says that FRR lacks the latest configuration, or ""."""
+    if (conversion := status.get("lastConversionResult", "")).startswith("failed"):
+        return f"the conversion in FRR-K8s has {conversion}"
+    log = status.get("lastReloadResult", "").strip()
+    if log in {"", "success"}:
+        return ""
+    # This is the whole output of frr-reload.py, in which only the lines of vtysh name the mistake.
+    lines = log.splitlines()
+    error = next((line for line in lines if "% " in line), lines[-1])
+    return f"FRR has rejected its configuration: {error.strip()}"
 
 
 def _without_passwords(text: str, specs: Iterable[Object]) -> str:

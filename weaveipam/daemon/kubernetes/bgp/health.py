@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from ring.address import format_range
 from weaveipam.config.cluster_facts import TEMPLATE_LABEL
-from weaveipam.core.protocol.findings import Problem
+from weaveipam.core.protocol.findings import BGP_STATUS_UNKNOWN, Problem
 from weaveipam.core.protocol.fitness import NOT_ADVERTISING, Fault
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.kubernetes.bgp.templates import Template, available_prefixes, routers_of, uncovered
@@ -31,6 +31,10 @@ only every two minutes.
 """
 ADDRESSES_MAX = 20
 """The most addresses that a fault lists, because it is gossiped."""
+_STATES_UNKNOWN = (
+    "the state of the BGP sessions is unknown, because the daemons cannot list BGPSessionStates. Upgrade "
+    "FRR-K8s to 0.0.18 or later, which MetalLB 0.15 includes"
+)
 
 
 class Peer(NamedTuple):
@@ -49,13 +53,18 @@ class Observation(NamedTuple):
     templates: Sequence[Template] = ()
     copies: Sequence[Object] = ()
     """This node's copies, as they are stored."""
-    session_states: Sequence[Object] = ()
+    session_states: Sequence[Object] | None = ()
+    """None if they cannot be read, as with an FRR-K8s that lacks the kind."""
     refusals: Mapping[str, str] = {}
     """Why a copy could not be written, by its name."""
     failure: str = ""
     """Why FRR-K8s ignores all changes to this node's configuration, as when a Secret is missing."""
     why_unavailable: str = ""
     """What keeps the daemon from reading FRRConfigurations, and what to do."""
+    is_frr_down: bool = False
+    """Whether the container of FRR is not ready. FRR-K8s then keeps the last state of each session."""
+    is_network_unavailable: bool = False
+    """Whether the Node has the condition `NetworkUnavailable`, so that its copies list no address."""
 
 
 class Health:
@@ -75,24 +84,30 @@ class Health:
     def update(self, wanted: Advertising, seen: Observation, now: float) -> None:
         """Compares what the node should advertise with what it does."""
         sessions = [session for item in seen.copies for session in _sessions(item["spec"])]
-        states = dict(map(_read_state, seen.session_states))
+        states = {} if seen.is_frr_down else dict(map(_read_state, seen.session_states or ()))
         pending = (peer for peer, _ in sessions if states.get(peer) != "Established")
         self._down_at = {peer: self._down_at.get(peer, now + GRACE_S) for peer in pending}
         self.due_at = min((at for at in self._down_at.values() if at > now), default=math.inf)
         down = {peer: states.get(peer) for peer, at in self._down_at.items() if at <= now}
+        unknown = []
+        if down and seen.session_states is None:
+            down, unknown = {}, [Problem(BGP_STATUS_UNKNOWN, _STATES_UNKNOWN)]
         advertised = {address for peer, addresses in sessions if peer not in down for address in addresses}
         refusals = dict(seen.refusals)
         if not seen.failure or self._applied is None:
             self._applied = {address for _, addresses in sessions for address in addresses}
         if seen.failure:
-            refusals[self._me] = f"the conversion in FRR-K8s has {seen.failure}"
+            refusals[self._me] = seen.failure
         advertised &= self._applied
         why = "has a BGP session that is down" if down else "has no FRRConfiguration for some BGP addresses"
+        if seen.is_network_unavailable:
+            why = "has the condition NetworkUnavailable"
         self.faults = tuple(_faults(wanted.addresses, advertised, why))
         self.findings = (
             *_setup_findings(wanted, seen),
             *(self._refusal_finding(*entry) for entry in refusals.items()),
-            *(self._session_finding(*entry) for entry in down.items()),
+            *(self._session_finding(*entry, is_frr_down=seen.is_frr_down) for entry in down.items()),
+            *unknown,
         )
 
     def _refusal_finding(self, name: str, error: str) -> Problem:
@@ -100,13 +115,19 @@ class Health:
         cause = f"the routes of {self._me} do not follow the Services, because {error.rstrip('.')}"
         return Problem("bgp-copy-refused", f"{cause}. {advice}", name, advice=advice)
 
-    def _session_finding(self, peer: Peer, state: str | None) -> Problem:
-        if state:
+    def _session_finding(self, peer: Peer, state: str | None, *, is_frr_down: bool) -> Problem:
+        if is_frr_down:
+            cause = f"{self._me} has no BGP session with {peer}, because FRR is not running there"
+            advice = "See the log of the container frr in that node's FRR-K8s pod"
+        elif state:
             cause = f"the BGP session of {self._me} with {peer} is in the state {state}"
             advice = "Compare the addresses, AS numbers and password with those on the router"
         else:
             cause = f"FRR-K8s reports no BGP session of {self._me} with {peer}"
-            advice = f"Check that its pod runs there, and see `kubectl get frrnodestate {self._me} -o yaml`"
+            advice = (
+                "If it has no pod there, let it tolerate the node's taints, or exclude the node in the "
+                f"template's nodeSelector. Otherwise see `kubectl get frrnodestate {self._me} -o yaml`"
+            )
         return Problem("bgp-session-down", f"{cause}. {advice}", str(peer), advice=advice)
 
 

@@ -67,3 +67,31 @@ def test_an_outage_needs_every_advertising_node(segment: Segment) -> None:
     segment.run(5)
     assert [segment.entry("c", it)["reason"] for it in "abc"] == ["NoFitNode"] * 3
     assert segment.bgp.withdrawals == 0
+
+
+def test_nodes_without_a_peer_are_named(segment: Segment) -> None:
+    """That holds on every daemon, and ends with the fault."""
+    segment.bgp.faults = {"b": (Fault(NOT_ADVERTISING, "has no peer", "broken", version=4, mode="bgp"),)}
+    segment.run(5)
+    assert {segment.entry(name, "c")["why"] for name in "abc"} == {"all nodes except b advertise it"}
+
+    segment.bgp.faults = {}
+    segment.run(5)
+    assert {segment.entry(name, "c")["why"] for name in "abc"} == {"all nodes advertise it"}
+
+
+@pytest.mark.parametrize("has_session", [True, False])
+def test_the_routes_of_a_stopped_daemon_are_unknown(segment: Segment, *, has_session: bool) -> None:
+    """They are an outage only if the node had no session before."""
+    if not has_session:
+        segment.bgp.faults = {"a": (Fault(NOT_ADVERTISING, "has no peer", "broken", mode="bgp"),)}
+    segment.run(5)
+    segment.stop("a")
+    segment.run(120)
+
+    assert segment.outages() == {0 if has_session else 1}
+    assert segment.entry("b", "a")["why"].startswith("unknown: the daemon is down on a") is has_session
+
+    segment.endpoints["a"] = ""
+    segment.run(1)
+    assert segment.entry("b", "a")["reason"] == "NoEndpoints"

@@ -13,7 +13,7 @@ import pytest
 from ring.ring import Peer
 from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.config.pools import parse_pool
-from weaveipam.core.protocol.fitness import ADDRESS_FILTERED, API, KUBE_PROXY, Effect, Fault
+from weaveipam.core.protocol.fitness import ADDRESS_FILTERED, API, KUBE_PROXY, NOT_ADVERTISING, Effect, Fault
 from weaveipam.core.protocol.messages.profiles import CONTENT_BYTES_MAX
 from weaveipam.core.protocol.node_profile import Link, LocalReport, NodeProfile, ProbeResults, encode_profile
 from weaveipam.core.protocol.requests.status import MemberList, MemberView, ServicePools
@@ -186,6 +186,7 @@ def change_node(world: World, rng: Random) -> None:
         {"terms": None},
         {"faults": None},
         {"prerequisites": ()},
+        {"faults": (fault._replace(kind=NOT_ADVERTISING, device="", mode="bgp"),)},
         *[{"faults": (fault,), "local": LocalReport(evidence=(fault,))}] * 8,
         *({flag: True} for flag in ("is_excluded", "is_cordoned", "needs_endpoints")),
         *({flag: False} for flag in ("is_running", "is_ready", "has_kube_proxy", "avoids_cordoned")),

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.client.responses import Announcement
-from weaveipam.core.protocol.findings import FINDINGS_MAX, SERVICE_UNANNOUNCED, Reference
+from weaveipam.core.protocol.findings import BGP_STATUS_UNKNOWN, FINDINGS_MAX, SERVICE_UNANNOUNCED, Reference
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.kubernetes.check.controller import APPLY
 from weaveipam.daemon.kubernetes.check.services import ENABLE, list_load_balancers
@@ -34,7 +34,18 @@ async def announcement_findings(client: Client, announcing: AnnouncementState) -
     if announcing.is_disabled:
         return await _disabled_findings(client)
     findings = _outage_findings(announcing.outages)
+    if announcing.unknown:
+        findings.append(_unknown_finding(_services(announcing.unknown)))
     return [_denied_finding(), *findings] if announcing.is_denied else findings
+
+
+def _unknown_finding(names: Sequence[str]) -> ClusterProblem:
+    cause = (
+        f"It is unknown whether any node advertises {'Services' if names[1:] else 'Service'} "
+        f"{listed(names)}, because the daemon is down on every node that could."
+    )
+    cure = "Run `weaveipam announcements` to see the nodes, and start their daemons."
+    return ClusterProblem(BGP_STATUS_UNKNOWN, cause, services=tuple(names)).with_advice(cure)
 
 
 def _denied_finding() -> ClusterProblem:

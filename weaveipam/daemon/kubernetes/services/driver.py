@@ -122,6 +122,7 @@ class ElectionDriver:
         self._addresses: dict[str, Sequence[AnnouncedService]] = {}
         """All Service addresses, accumulated from `Outcome.addresses`."""
         self._outages = OutageTimer()
+        self._unknown = OutageTimer()
         self._events = AnnouncingEvents(client, name, self._services.metadata_of)
         self._name = name
         self._last_table: AnnouncementTable | None = None
@@ -155,7 +156,7 @@ class ElectionDriver:
         now = time.monotonic()
         is_denied = now >= self._services.denied_at + OUTAGE_S
         is_disabled = self._services.is_forbidden and self._services.denied_at == math.inf
-        return AnnouncementState(self._outages.lasting(now), is_disabled, is_denied)
+        return AnnouncementState(self._outages.lasting(now), is_disabled, is_denied, self._unknown.lasting(now))
 
     def findings(self) -> list[Problem]:
         """Returns the faults of this node that keep it from serving Service addresses."""
@@ -364,6 +365,7 @@ class ElectionDriver:
             self.advertise(outcome.advertising)
         self._outcome = outcome
         self._outages.update(outcome.outages or (), time.monotonic())
+        self._unknown.update(outcome.unknown, time.monotonic())
         for address, services in outcome.addresses.items():
             if services is None:
                 self._addresses.pop(address, None)

@@ -32,8 +32,9 @@ from itertools import islice
 from typing import NamedTuple, TypeVar
 
 from weaveipam.client import responses
+from weaveipam.client.documents import UNKNOWN, is_unknown
 from weaveipam.config.cluster_facts import EXCLUDED
-from weaveipam.core.protocol.fitness import ADDRESS_FILTERED, NOT_ADVERTISING
+from weaveipam.core.protocol.fitness import ADDRESS_FILTERED, NOT_ADVERTISING, Fault
 from weaveipam.core.protocol.node_profile import Address, Network, NodeProfile
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.kubernetes.services.candidates import (
@@ -64,6 +65,7 @@ SUBNETS_MAX = 64
 UNFIT_MAX = 20
 """The most faults that are listed, because all nodes may have the same one."""
 _NO_FIT_NODE = "{} {}, but no healthy node is eligible"
+_UNATTENDED = UNKNOWN + "the daemon is down on {}, where FRR-K8s keeps the last routes"
 _REMOVE_ADVICE = "Remove it from the pool, and give the Service another address"
 _PROXY_ARP_ADVICE = "If that host is a router with proxy ARP, set routes.probe = false instead"
 
@@ -164,6 +166,10 @@ class NodeElection:
             if before != after:
                 nodes.add(name)
                 addresses |= _changed_holdings(before or NodeProfile(), after or NodeProfile())
+        # The choices for `bgp` addresses name these nodes, without being behind them.
+        silent, was_silent = self._not_advertising, earlier._not_advertising
+        if silent != was_silent or not nodes.isdisjoint(silent):
+            return None
         return ViewChanges(nodes, addresses, self._candidates.changed_networks(earlier._candidates))
 
     def nodes_behind(
@@ -248,6 +254,15 @@ class NodeElection:
             {"node": name, "device": it.device, "version": it.version, "kind": it.kind, "why": it.why}
             for name, it in islice(faults, UNFIT_MAX)
         ]
+
+    @cached_property
+    def _not_advertising(self) -> dict[str, list[Fault]]:
+        """The faults of the live nodes that do not advertise some of their `bgp` addresses."""
+        found = {
+            name: [it for it in faults if it.kind == NOT_ADVERTISING and it.effect != "degraded"]
+            for name, faults in self.presence.faults.items()
+        }
+        return {name: faults for name, faults in found.items() if faults}
 
     def is_unheld(self, choice: NodeChoice) -> bool:
         """Returns whether the elected node should hold an address, but its profile shows that it does not."""
@@ -334,7 +349,11 @@ class NodeElection:
             return choice._replace(why=f"it is {role}. {_REMOVE_ADVICE}", reason="AddressInUse", owner=owner)
         rule = self._rule_of(choice, services)
         if mode in ROUTED_MODES:
-            return self._choose_remote(choice, rule, services)
+            choice = self._choose_remote(choice, rule, services)
+            is_unserved = choice.reason in {"NoNode", "NoFitNode"}
+            if is_unserved and (nodes := self._unattended(choice.address, rule, services)):
+                return choice._replace(announced=True, reason="", why=_UNATTENDED.format(listed(nodes)))
+            return choice
         if not any(service.endpoints for service in services):
             return choice._replace(why="no endpoint is ready", reason="NoEndpoints")
         has_holder = address in self.presence.own.local.held or choice.address in self._terms
@@ -354,10 +373,12 @@ class NodeElection:
         if choice.owner:
             return served._replace(nodes=(choice.owner,))
         address, rule = parse_address(choice.address), self._rule_of(choice, services)
+        if is_unknown(choice.why):
+            return served._replace(nodes=self._unattended(choice.address, rule, services))
         if choice.mode in ROUTED_MODES:
             nodes = self._remote_candidates(address, rule, services)
             fit = self._candidates.remote(rule).verdicts.without_broken(nodes, choice.address, services)
-            why = choice.why if choice.reason else _explain_remote(rule, nodes, services)
+            why = choice.why if choice.reason else self._explain_remote(choice.address, rule, nodes, services)
             return served._replace(nodes=fit or nodes, why=why)
         segment, required = self._candidates.local(rule, address), required_nodes(services)
         others = segment.responsive.difference((choice.node,), self._failures.get(address, ()))
@@ -560,7 +581,7 @@ class NodeElection:
         if not nodes:
             why = self._candidates.remote(rule).why_none or self._explain_no_node(address, services)
             return choice._replace(why=why, reason="NoNode")
-        why = _explain_remote(rule, nodes, services)
+        why = self._explain_remote(choice.address, rule, nodes, services)
         if self._me in self._profiles and self._profiles[self._me].is_excluded:
             why = f"this node has the label {EXCLUDED}"
         verdicts = self._candidates.remote(rule).verdicts
@@ -575,6 +596,34 @@ class NodeElection:
         if is_outage and (fault := verdicts.breaking(node := min(nodes), choice.address, services)):
             return choice._replace(why=_NO_FIT_NODE.format(node, fault.why), reason="NoFitNode")
         return choice
+
+    def _unattended(self, address: str, rule: Rule, services: Sequence[AnnouncedService]) -> list[str]:
+        """
+        Returns the nodes that may still advertise a `bgp` address, although their daemon is down.
+
+        Only the controller sees whether their Nodes are ready, and whether their copies list the address.
+        """
+        if rule.mode != "bgp":
+            return []
+        nodes = self._candidates.remote(rule).allowed.difference(self._cluster.live)
+        if (required := required_nodes(services)) is not None:
+            nodes &= required
+        return sorted(name for name in nodes if not _breaks(self._profiles[name].faults or (), address, rule))
+
+    def _explain_remote(
+        self, address: str, rule: Rule, nodes: frozenset[str], services: Sequence[AnnouncedService]
+    ) -> str:
+        faults = self._not_advertising.items()
+        silent = sorted(name for name, found in faults if name in nodes and _breaks(found, address, rule))
+        is_local = required_nodes(services) is not None
+        if rule.mode == "bgp" and is_local:
+            which = "these nodes" if silent else "the nodes"
+            return f"{which} with a ready endpoint advertise it: {listed(sorted(nodes.difference(silent)))}"
+        which = "nodes with a ready endpoint" if is_local else "all nodes"
+        if silent:
+            which += f" except {listed(silent)}"
+        why = f"{which} {'advertise' if rule.mode == 'bgp' else 'have'} it"
+        return f"{why}, if they have the labels {rule.labels}" if rule.labels else why
 
     def _explain_no_node(self, address: Address, services: Sequence[AnnouncedService]) -> str:
         """Explains why no node announces an address, although its segment has candidates."""
@@ -671,13 +720,10 @@ def _combined_ports(services: Sequence[AnnouncedService]) -> list[str] | None:
     return sorted({port for service in services for port in service.ports or ()})
 
 
-def _explain_remote(rule: Rule, nodes: Collection[str], services: Sequence[AnnouncedService]) -> str:
-    is_local = required_nodes(services) is not None
-    if rule.mode == "bgp" and is_local:
-        return f"the nodes with a ready endpoint advertise it: {listed(sorted(nodes))}"
-    which = "nodes with a ready endpoint" if is_local else "all nodes"
-    why = f"{which} {'advertise' if rule.mode == 'bgp' else 'have'} it"
-    return f"{why}, if they have the labels {rule.labels}" if rule.labels else why
+def _breaks(faults: Iterable[Fault], address: str, rule: Rule) -> bool:
+    """Returns whether any of a node's faults keeps it from serving a remote address."""
+    covering = (fault for fault in faults if fault.covers("", rule.version, rule.mode))
+    return any(fault.breaks(address, has_endpoint=True) for fault in covering)
 
 
 def _explain_choice(node: str, services: Sequence[AnnouncedService]) -> str:

@@ -21,6 +21,8 @@ class AnnouncementState(NamedTuple):
     """Whether Services are disabled, so that the daemon may not watch them."""
     is_denied: bool = False
     """Whether Services are enabled, but the daemon has lacked the permission to watch them for a while."""
+    unknown: Sequence[Announcement] = ()
+    """The addresses that only nodes without a daemon may advertise, for longer than a restart takes."""
 
 
 class OutageTimer:

@@ -18,6 +18,7 @@ from collections import Counter
 from collections.abc import Collection, Container, Iterable, Iterator, Mapping
 from typing import NamedTuple, TypeVar
 
+from weaveipam.client.documents import is_unknown
 from weaveipam.core.protocol.fitness import Fault
 from weaveipam.core.protocol.node_profile import Address, NodeProfile
 from weaveipam.daemon.kubernetes.services.announcement_table import Position
@@ -78,6 +79,8 @@ class ElectionResults:
         """The addresses to elect again."""
         self.advertised: set[str] = set()
         """The `bgp` addresses that this node should advertise."""
+        self.unknown: dict[str, NodeChoice] = {}
+        """The choices for the `bgp` addresses that only nodes without a running daemon may advertise."""
         self._unheld: dict[str, float] = {}
         """When each address that its elected node does not hold starts to count as unannounced."""
         self._trials: dict[str, float] = {}
@@ -146,6 +149,9 @@ class ElectionResults:
             self.advertised.discard(address)
             if after and after.choice.here and after.choice.mode == "bgp":
                 self.advertised.add(address)
+            self.unknown.pop(address, None)
+            if after and is_unknown(after.choice.why):
+                self.unknown[address] = after.choice
             self._count_links(before, -1)
             self._count_links(after, 1)
         self.stale = set()

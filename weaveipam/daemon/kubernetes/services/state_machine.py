@@ -99,6 +99,8 @@ class Outcome(NamedTuple):
     """`ElectionResults.services_on_interface` for each address that may have changed in this step."""
     advertising: Advertising | None = None
     """None while the inputs are incomplete or outdated, so that routes must stay as they are."""
+    unknown: Sequence[Announcement] = ()
+    """The addresses that only nodes without a running daemon may advertise."""
 
 
 class _View(NamedTuple):
@@ -199,6 +201,7 @@ class ElectionStateMachine:
             self.table.outages(),
             {address: self.results.services_on_interface(address) for address in stale},
             self._advertising(inputs, own),
+            [choice.document() for _, choice in sorted(self.results.unknown.items())],
         )
 
     def _advertising(self, inputs: Inputs, own: NodeProfile | None) -> Advertising | None:

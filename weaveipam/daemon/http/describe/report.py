@@ -14,6 +14,7 @@ from aiohttp import web
 from ring.address import parse_address, parse_range
 from weaveipam.client import responses
 from weaveipam.client.cluster_problems import ClusterProblem
+from weaveipam.client.documents import UNKNOWN, is_unknown
 from weaveipam.client.silent_members import names_of
 from weaveipam.core.protocol.finding_kinds import classify
 from weaveipam.core.protocol.findings import NOT_READY, Problem
@@ -268,8 +269,12 @@ def new_row(address: str | None, users: Iterable[User], why: str = "") -> respon
 
 def _service_row(address: str, served: ServedAddress, pool: str | None) -> responses.AddressUse:
     state = "unannounced" if served.reason or not served.nodes else "announced"
+    if is_unknown(served.why):
+        state = "unknown"
     return {
-        **new_row(address, [User("service", name) for name in served.services], served.why),
+        **new_row(
+            address, [User("service", name) for name in served.services], served.why.removeprefix(UNKNOWN)
+        ),
         "pool": pool,
         "state": "in-use" if served.mode == "none" else state,
         # These lists are always short, because 1,000 nodes can each announce 2,000 addresses.

@@ -45,10 +45,10 @@ metadata:
   labels:
     app.kubernetes.io/name: weaveipam-controller
 rules:
-  # To delete the copies of deleted Nodes.
+  # To delete the copies of deleted Nodes, and to withdraw addresses from a node whose daemon is down.
   - apiGroups: [frrk8s.metallb.io]
     resources: [frrconfigurations]
-    verbs: [list, delete]
+    verbs: [list, patch, delete]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -91,4 +91,31 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: weaveipam
+    namespace: kube-system
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: weaveipam-bgp-endpoints
+  labels:
+    app.kubernetes.io/name: weaveipam-controller
+rules:
+  # To see which Services a node can still serve while its daemon is down.
+  - apiGroups: [discovery.k8s.io]
+    resources: [endpointslices]
+    verbs: [list]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: weaveipam-bgp-endpoints
+  labels:
+    app.kubernetes.io/name: weaveipam-controller
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: weaveipam-bgp-endpoints
+subjects:
+  - kind: ServiceAccount
+    name: weaveipam-controller
     namespace: kube-system

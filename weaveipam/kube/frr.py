@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import hashlib
+from collections.abc import Sequence
 from contextlib import suppress
 
 from weaveipam.kube.client import CONFIG_MAPS, Client, ForbiddenError, Kind, NotFoundError, Object
@@ -18,6 +20,26 @@ ROLE = "weaveipam-bgp"
 """The Role in `deploy/bgp`. It owns the copies, so that Kubernetes deletes them at an uninstall."""
 NAMESPACE_KEY = "frr-k8s-namespace"
 DEFAULT_NAMESPACE = "frr-k8s-system"
+_LABEL_LENGTH_MAX = 63
+
+
+def routers_of(spec: Object) -> Sequence[Object]:
+    """Returns the routers in the spec of a template or a copy."""
+    return (spec.get("bgp") or {}).get("routers") or ()
+
+
+def copy_name(template: str, node: str) -> str:
+    """Returns the name of a node's copy. The checksum distinguishes `a-b` and `c` from `a` and `b-c`."""
+    return f"{f'{template}-{node}'[:240].rstrip('.')}-{_checksum(f'{template}/{node}')}"
+
+
+def node_label(node: str) -> str:
+    """Returns the label value that stands for a node."""
+    return node if len(node) <= _LABEL_LENGTH_MAX else f"{node[:54]}-{_checksum(node)}"
+
+
+def _checksum(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()[:8]
 
 
 def is_down_in(pod: Object) -> bool:

@@ -17,7 +17,7 @@ from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.manager import Controller, Manager
 from weaveipam.controller.services.allocator import ServiceAllocator
 from weaveipam.controller.services.assignment import decide
-from weaveipam.controller.services.bgp_copies import delete_orphaned_copies
+from weaveipam.controller.services.bgp_copies import UnattendedCopies, delete_orphaned_copies
 from weaveipam.controller.services.fencing import Fence
 from weaveipam.controller.services.groups import IGNORED, GroupReconciler
 from weaveipam.controller.services.inventory import Inventory
@@ -56,7 +56,8 @@ async def _setup(controller: Controller, settings: ServiceSettings) -> None:
         # node, which would disconnect the nodes from the gateway.
         roles = {AddressRange.of(text): role for text, role in response["in_use"].items()}
         queue.add_all(allocator.table.note_in_use(roles))
-        outages.note(response["addresses"] if response["known"] else None, manager.clock.now())
+        entries = [*map(copies.resolve, response["addresses"])]
+        outages.note(entries if response["known"] else None, manager.clock.now())
         await members.read_if_due()
 
     async def poll_announcements() -> None:
@@ -69,7 +70,8 @@ async def _setup(controller: Controller, settings: ServiceSettings) -> None:
     queue = controller.queue(reconcile, workers=WORKERS)
     allocator = ServiceAllocator(controller, queue)
     inventory = Inventory(controller, settings, queue, allocator)
-    members = MemberPoll(manager, (inventory.note_members, allocator.note_members))
+    copies = UnattendedCopies(controller, inventory.services)
+    members = MemberPoll(manager, (inventory.note_members, allocator.note_members, copies.note_members))
     outages = Outages(queue.add)
     reconciler = ServiceReconciler(manager, settings, inventory, allocator, outages, queue.add)
     delete_orphaned_copies(controller)

@@ -7,8 +7,9 @@ from ipaddress import ip_address
 import pytest
 
 from weaveipam.core.protocol.selectors import Selector, value_problem
-from weaveipam.daemon.kubernetes.bgp.templates import Template, copy_name, node_label, read_template
+from weaveipam.daemon.kubernetes.bgp.templates import Template, read_template
 from weaveipam.kube.client import Object
+from weaveipam.kube.frr import copy_name, node_label
 
 MARKER = "weaveipam.io/template"
 

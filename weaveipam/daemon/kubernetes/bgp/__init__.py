@@ -11,5 +11,6 @@ so neither object could ever be edited.
 
 Unlike an address on an interface, a copy does not expire. It keeps working while the daemon restarts or
 cannot reach the API server, and someone has to delete it: the daemon if its template or pool is gone, the
-controller if its Node is gone, and Kubernetes if the Role that owns it is gone.
+controller if its Node is gone, and Kubernetes if the Role that owns it is gone. While the daemon is
+down, the controller also removes the addresses that the node can no longer serve.
 """

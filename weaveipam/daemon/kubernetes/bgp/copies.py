@@ -6,14 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 
 from weaveipam.daemon.kubernetes.bgp.health import Observation
-from weaveipam.daemon.kubernetes.bgp.templates import (
-    HOSTNAME_LABEL,
-    Template,
-    copy_name,
-    node_label,
-    read_template,
-    routers_of,
-)
+from weaveipam.daemon.kubernetes.bgp.templates import HOSTNAME_LABEL, Template, read_template
 from weaveipam.daemon.kubernetes.services.model import Advertising, parse_address
 from weaveipam.errors import ConfigError
 from weaveipam.kube import frr
@@ -25,6 +18,7 @@ from weaveipam.kube.client import (
     NotFoundError,
     Object,
 )
+from weaveipam.kube.frr import copy_name, node_label, routers_of
 from weaveipam.kube.informer import Informer, Source
 from weaveipam.kube.objects import only_identity
 

@@ -18,9 +18,10 @@ from weaveipam.config.cluster_facts import TEMPLATE_LABEL
 from weaveipam.core.protocol.findings import BGP_STATUS_UNKNOWN, Problem
 from weaveipam.core.protocol.fitness import NOT_ADVERTISING, Fault
 from weaveipam.core.protocol.wording import listed
-from weaveipam.daemon.kubernetes.bgp.templates import Template, available_prefixes, routers_of, uncovered
+from weaveipam.daemon.kubernetes.bgp.templates import Template, available_prefixes, uncovered
 from weaveipam.daemon.kubernetes.services.model import Advertising
 from weaveipam.kube.client import Object
+from weaveipam.kube.frr import routers_of
 
 GRACE_S = 150.0
 """

@@ -7,7 +7,6 @@ Everything except the node selector and the prefixes is copied as it is, so late
 from __future__ import annotations
 
 import copy
-import hashlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from ipaddress import ip_network
@@ -19,10 +18,10 @@ from weaveipam.core.protocol.node_profile import Address, Network
 from weaveipam.core.protocol.selectors import KUBERNETES_OPERATORS, Operator, Requirement, Selector
 from weaveipam.core.protocol.values import Pool
 from weaveipam.kube.client import Object
+from weaveipam.kube.frr import routers_of
 
 HOSTNAME_LABEL = "kubernetes.io/hostname"
 """The label by which a copy selects its node. Its value can differ from the node's name."""
-_LABEL_LENGTH_MAX = 63
 
 
 class Template(NamedTuple):
@@ -75,30 +74,11 @@ def uncovered(pool: Pool, templates: Sequence[Template]) -> Iterator[tuple[Famil
         yield from ((part.family, rest) for rest in subtract([part.range], listed))
 
 
-def routers_of(spec: Object) -> Sequence[Object]:
-    """Returns the routers in the spec of a template or a copy."""
-    return (spec.get("bgp") or {}).get("routers") or ()
-
-
 def available_prefixes(router: Object, spec: Object) -> list[str]:
     """Returns the prefixes that a router can advertise: its own, and those of the VRFs that it imports."""
     imported = {entry.get("vrf") or "default" for entry in router.get("imports") or ()}
     sources = (it for it in routers_of(spec) if it is router or (it.get("vrf") or "default") in imported)
     return [prefix for source in sources for prefix in source.get("prefixes") or ()]
-
-
-def copy_name(template: str, node: str) -> str:
-    """Returns the name of a node's copy. The checksum distinguishes `a-b` and `c` from `a` and `b-c`."""
-    return f"{f'{template}-{node}'[:240].rstrip('.')}-{_checksum(f'{template}/{node}')}"
-
-
-def node_label(node: str) -> str:
-    """Returns the label value that stands for a node."""
-    return node if len(node) <= _LABEL_LENGTH_MAX else f"{node[:54]}-{_checksum(node)}"
-
-
-def _checksum(text: str) -> str:
-    return hashlib.sha256(text.encode()).hexdigest()[:8]
 
 
 def _requirements(selector: Object) -> Iterator[Requirement]:

@@ -156,7 +156,9 @@ class ElectionDriver:
         now = time.monotonic()
         is_denied = now >= self._services.denied_at + OUTAGE_S
         is_disabled = self._services.is_forbidden and self._services.denied_at == math.inf
-        return AnnouncementState(self._outages.lasting(now), is_disabled, is_denied, self._unknown.lasting(now))
+        return AnnouncementState(
+            self._outages.lasting(now), is_disabled, is_denied, self._unknown.lasting(now)
+        )
 
     def findings(self) -> list[Problem]:
         """Returns the faults of this node that keep it from serving Service addresses."""

@@ -113,7 +113,7 @@ def test_a_node_withdraws_and_reports_its_own_failures(cluster: AnnouncingCluste
     set_unavailable("False")
     wait_for_prefixes(cluster, BOTH, [])
 
-    log = 'INFO: Called via "Namespace()"\nline 9: % Unknown command[4]: routr bgp\nERROR: vtysh failed'
+    log = "ERROR: vtysh failed:\nb'line 9: % Unknown command: routr bgp\\n\\n'\n\nLines To Delete"
     state = {
         "apiVersion": frr.NODE_STATES.api_version,
         "kind": frr.NODE_STATES.name,
@@ -122,4 +122,4 @@ def test_a_node_withdraws_and_reports_its_own_failures(cluster: AnnouncingCluste
     }
     cluster.administer(lambda client: client.create(frr.NODE_STATES, state))
     cluster.wait(lambda: bgp.findings(cluster) == {"bgp-copy-refused"}, "the reload is reported")
-    assert "routr bgp" in str(cluster.daemons["node-1"].ask("GET", "/v1/check"))
+    assert "(line 9: % Unknown command: routr bgp)" in str(cluster.daemons["node-1"].ask("GET", "/v1/check"))

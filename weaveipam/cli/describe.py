@@ -134,7 +134,7 @@ def _row(use: responses.AddressUse, kind: str) -> Row:
 
 def _announcement(use: responses.AddressUse, address_count: int) -> tuple[str, str]:
     """Returns the line that says which nodes announce a Service's address, and why."""
-    nodes = _nodes(use["nodes"], use["node_count"]) or ("unknown" if use["state"] == "unknown" else "no node")
+    nodes = "unknown" if use["state"] == "unknown" else _nodes(use["nodes"], use["node_count"]) or "no node"
     interface = f" on {use['interface']}" if use["interface"] else ""
     address = f" ({use['address']})" if address_count > 1 else ""
     return "Announced by", f"{nodes}{interface}{address}, because {use['why']}"

@@ -10,6 +10,7 @@ from weaveipam.config.pools import parse_pool
 from weaveipam.daemon.kubernetes.bgp.health import GRACE_S, Health, Observation
 from weaveipam.daemon.kubernetes.bgp.templates import read_template
 from weaveipam.daemon.kubernetes.services.model import Advertising
+from weaveipam.kube import frr
 
 TEMPLATE = read_template(guide_objects()["FRRConfiguration"])
 WANTED = Advertising(frozenset({V4, V6}), (parse_pool(POOL),))
@@ -66,6 +67,17 @@ def test_the_states_of_a_dead_frr_do_not_count() -> None:
 
     assert ["FRR is not running" in it.detail for it in health.findings] == [True, True]
     assert [it.effect for it in health.faults] == ["broken", "broken"]
+
+
+def test_only_the_container_of_frr_shows_that_frr_is_down() -> None:
+    """The sessions survive the failure of the pod's other containers, or of MetalLB's own FRR."""
+
+    def is_down(**is_ready: bool) -> bool:
+        statuses = [{"name": name, "ready": value} for name, value in is_ready.items()]
+        return frr.is_down_in({"status": {"containerStatuses": statuses}})
+
+    assert is_down(controller=True, frr=False)
+    assert not any((is_down(), is_down(controller=False, frr=True), is_down(speaker=True, frr=False)))
 
 
 def test_a_refused_copy_affects_only_new_addresses() -> None:

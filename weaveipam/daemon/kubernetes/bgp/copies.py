@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 
@@ -24,6 +25,8 @@ from weaveipam.kube.objects import only_identity
 
 ROLES = Kind("roles", "rbac.authorization.k8s.io", name="Role")
 FAILURE_LENGTH_MAX = 400
+_VTYSH_ERROR = re.compile(r"line \d+: % [^\\\n]+")
+"""Matches the mistake in the long output of frr-reload.py, which may quote it as a bytes literal."""
 
 
 class Copies:
@@ -119,20 +122,19 @@ def _reduce_to_template(item: Object) -> Object:
 
 
 def _reduce_node_state(item: Object) -> Object:
-    return {**only_identity(item), "failure": read_failure(item.get("status") or {})}
+    return {**only_identity(item), "failure": _read_failure(item.get("status") or {})}
 
 
-def read_failure(status: Object) -> str:
+def _read_failure(status: Object) -> str:
     """Returns why the status of an FRRNodeState says that FRR lacks the latest configuration, or ""."""
     if (conversion := status.get("lastConversionResult", "")).startswith("failed"):
         return f"the conversion in FRR-K8s has {conversion}"
     log = status.get("lastReloadResult", "").strip()
     if log in {"", "success"}:
         return ""
-    # This is the whole output of frr-reload.py, in which only the lines of vtysh name the mistake.
-    lines = log.splitlines()
-    error = next((line for line in lines if "% " in line), lines[-1])
-    return f"FRR has rejected its configuration: {error.strip()}"
+    if error := _VTYSH_ERROR.search(log):
+        return f"FRR has rejected its configuration ({error[0].strip()})"
+    return "FRR has failed to reload (see lastReloadResult in the node's FRRNodeState)"
 
 
 def _without_passwords(text: str, specs: Iterable[Object]) -> str:

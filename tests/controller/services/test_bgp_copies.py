@@ -77,7 +77,7 @@ async def test_a_stopped_daemons_copy_loses_what_its_node_cannot_serve(
             await admin.create(NODES, {"metadata": {"name": name}, "status": status})
             kind = {"apiVersion": frr.CONFIGURATIONS.api_version, "kind": frr.CONFIGURATIONS.name}
             metadata = {"name": name, "labels": {frr.NODE_KEY: name}, "annotations": {frr.NODE_KEY: name}}
-            item = {**kind, "metadata": metadata, "spec": before}
+            item: Object = {**kind, "metadata": metadata, "spec": before}
             await admin.create(frr.CONFIGURATIONS, item, bgp.NAMESPACE)
 
         async with serving_services(own_api_server.kubeconfig, trio[0], "shop") as cluster:

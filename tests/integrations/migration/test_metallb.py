@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from weaveipam.config.pools import parse_pool
-from weaveipam.daemon.kubernetes.bgp.templates import read_template, routers_of
+from weaveipam.daemon.kubernetes.bgp.templates import read_template
 from weaveipam.integrations.migration.entries import FormatError
 from weaveipam.integrations.migration.metallb import (
     BGP,
@@ -15,6 +15,7 @@ from weaveipam.integrations.migration.metallb import (
     POOL,
     read_metallb,
 )
+from weaveipam.kube.frr import routers_of
 
 Object = dict[str, Any]
 

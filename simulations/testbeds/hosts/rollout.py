@@ -41,7 +41,7 @@ def kube_proxy(cluster: AnnouncingCluster, name: str, kubeconfig: Path, mode: st
     options = [f"--kubeconfig={kubeconfig}", f"--hostname-override={name}", f"--proxy-mode={mode}"]
     daemon = cluster.daemons[name]
     command = [program("kube-proxy"), *options, "--conntrack-max-per-core=0"]
-    process = daemon.launch(command, daemon.log.with_name("kube-proxy.log"))
+    process = daemon.launch(command, cluster.directory / f"kube-proxy-{name}.log")
     try:
         yield process
     finally:

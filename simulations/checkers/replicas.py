@@ -8,8 +8,7 @@ replicated. So does a durable cluster-wide key as soon as its response arrives, 
 been lost since the last such observation.
 
 The next such observation must contain each of these allocations with the same addresses, unless a client has
-requested its release or more than one daemon was lost in between. Gateways are exempt, because the daemons
-reserve them again automatically instead of replicating them.
+requested its release or more than one daemon was lost in between.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from collections.abc import Iterator
 from simulations.checkers.base import Address, format_address
 from simulations.checkers.electorate import Electorate
 from simulations.simulator.facts import Fact, KeyRequested, NameRequested, NameResult, Observed
-from weaveipam.core.protocol.keys import CLUSTER, GATEWAY
+from weaveipam.core.protocol.keys import CLUSTER
 
 
 class Replicas:
@@ -49,8 +48,7 @@ class Replicas:
                 if requested_key is not None and fact.durable and losses == 0:
                     self._replicated[fact.addresses] = requested_key
             case Observed(replicated=True):
-                durable = (allocation for view in fact.views.values() for allocation in view.durable)
-                present = {addresses: key for addresses, key in durable if not key.startswith(GATEWAY)}
+                present = {addresses: key for view in fact.views.values() for addresses, key in view.durable}
                 must_survive = self._replicated if losses <= 1 else {}
                 for addresses, key in must_survive.items():
                     if addresses not in present:

@@ -10,7 +10,14 @@ from support.cluster import Cluster, MakeCluster, MakePool, messages
 from weaveipam.core.protocol.messages.anti_entropy import Ownership, RingShare
 from weaveipam.core.protocol.messages.names import NameAction, NameReply, NameRequest
 from weaveipam.core.protocol.requests import Reason, Refusal
-from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, GetAllocations, Release, Want
+from weaveipam.core.protocol.requests.allocation import (
+    Allocate,
+    Allocated,
+    Gateways,
+    GetAllocations,
+    Release,
+    Want,
+)
 from weaveipam.core.protocol.requests.conflicts import GetCheck
 from weaveipam.core.protocol.requests.membership import GetDecisionProgress, Leave, RemovePeers
 from weaveipam.core.protocol.requests.pools import ChangePool
@@ -79,6 +86,22 @@ def test_a_removal_keeps_durable_allocations_and_frees_others(three: Cluster) ->
     labels = (("rack", "7"), (KEPT_FROM_LABEL, "c"))
     assert sorted(kept.values()) == sorted(allocation._replace(labels=labels) for allocation in had)
     assert len({name for name, _ in kept}) == 1
+    assert problems(three, "a") | problems(three, "b") == set()
+
+
+def test_a_gateway_survives_the_node_that_has_reserved_it(three: Cluster) -> None:
+    """Pods on other nodes still use it, so it gets no label that invites its release."""
+    address = three.allocate("c", "probe").addresses[0]
+    three.answer("c", Release("probe"))
+    three.allocate(
+        "c", "pod", Allocate("pod", gateways=Gateways("lan", ((address.family, address.range.start),)))
+    )
+    three.run(1)
+    (gateway,) = (it for it in allocations(three, "c").values() if it.key.startswith("gateway/"))
+    three.crash("c")
+    remove(three, "c", "a")
+
+    assert [*allocations(three, "ab").values()] == [gateway]
     assert problems(three, "a") | problems(three, "b") == set()
 
 

@@ -23,9 +23,9 @@ HELD = ((RingId("default", Family.V4), Range(7, 8)),)
 ONE, TWO = Peer("n1", 1), Peer("n2", 1)
 
 
-def seen(*, has: bool, key: str = "vm") -> Observed:
+def seen(*, has: bool) -> Observed:
     """A replicated cluster, with or without the allocation."""
-    durable = frozenset({(HELD, key)} if has else ())
+    durable = frozenset({(HELD, "vm")} if has else ())
     view = View(ONE, True, {}, {}, {}, 0, 0, frozenset(), frozenset(), 0, (), durable=durable)
     return Observed(0.0, {"n1": view}, replicated=True)
 
@@ -36,10 +36,6 @@ STORIES = {
     "lost after its response": (
         [seen(has=False), *ANSWERED, RemovalRequested(0.0, (ONE,)), seen(has=False)],
         1,
-    ),
-    "a gateway": (
-        [seen(has=True, key="gateway/a/0.0.0.7"), RemovalRequested(0.0, (ONE,)), seen(has=False)],
-        0,
     ),
     "kept": ([seen(has=True), RemovalRequested(0.0, (ONE,)), seen(has=True)], 0),
     "lost with two daemons": ([seen(has=True), RemovalRequested(0.0, (ONE, TWO)), seen(has=False)], 0),

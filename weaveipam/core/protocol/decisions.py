@@ -119,7 +119,9 @@ class NameRecord:
     For an allocation without a name, the node at which clients request its key.
 
     It stays the same while other members inherit the allocation, until a client claims it. A cluster-wide key
-    has it only during that time. COMPAT(0.4.0, stored): it is empty in that release's records.
+    has it only during that time, and a gateway never has it.
+
+    COMPAT(0.4.0, stored): it is empty in that release's records.
     """
 
     @property

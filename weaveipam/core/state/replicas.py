@@ -24,12 +24,17 @@ def is_durable_record(allocation: Allocation) -> bool:
     """
     Returns whether an allocation is replicated in full, with its key and labels.
 
-    For a sticky name, only the addresses are replicated. Gateways and a node's own addresses are not
-    replicated at all, because the daemons allocate those automatically.
+    For a sticky name, only the addresses are replicated. A node's own addresses are not replicated at all,
+    because they end with their node.
     """
     if not allocation.durable:
         return False
-    return allocation.cluster_wide or not (allocation.name or allocation.key.startswith((GATEWAY, NODE)))
+    return allocation.cluster_wide or not (allocation.name or allocation.key.startswith(NODE))
+
+
+def belongs_to_node(allocation: Allocation) -> bool:
+    """Returns False for a gateway, which the pods of all nodes use, whichever node has reserved it."""
+    return not allocation.key.startswith(GATEWAY)
 
 
 def is_replicated(allocation: Allocation) -> bool:
@@ -68,8 +73,9 @@ def as_inherited(allocation: Allocation, removed: str) -> Allocation:
 
     The label stays until a client claims the allocation by repeating its request at the heir. So an
     allocation that already has the label keeps it, because its client still belongs to that earlier member.
+    A gateway gets none, so that it is not released together with that member's clients.
     """
-    if inherited_from(allocation):
+    if inherited_from(allocation) or not belongs_to_node(allocation):
         return allocation
     return allocation._replace(labels=tuple(sorted((*allocation.labels, (KEPT_FROM_LABEL, removed)))))
 

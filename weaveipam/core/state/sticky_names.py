@@ -36,7 +36,13 @@ from weaveipam.core.protocol.values import NAMES, Allocation, RingId
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.pools import Pools
-from weaveipam.core.state.replicas import inherited_from, is_replicated, record_place, replica_of
+from weaveipam.core.state.replicas import (
+    belongs_to_node,
+    inherited_from,
+    is_replicated,
+    record_place,
+    replica_of,
+)
 
 PROVISIONAL_TTL_S = 60
 """Seconds after which a new name's provisional allocation expires, if no client has received it."""
@@ -89,6 +95,9 @@ def name_record(local: LocalState, place: Place, allocation: Allocation | None =
     if allocation is None:
         return NameRecord(ring, address, run.token)
     origin = inherited_from(allocation) or ("" if allocation.name else local.me.name)
+    # COMPAT(0.11.0, stored): after a downgrade, that release would take a gateway's record with its own name
+    # as proof that its disk is outdated.
+    origin = origin if belongs_to_node(allocation) else ""
     return NameRecord(ring, address, run.token, replica_of(allocation), origin=origin)
 
 

@@ -231,6 +231,25 @@ async def test_an_upgrade_applies_manual_to_a_service_pool(
         )
 
 
+async def test_a_pool_follows_edits_after_a_rollback(
+    api_server: ApiServer, daemon: Daemon, tmp_path: Path
+) -> None:
+    """The labels that 0.10.0 writes into a spec for `bgp` and `manual` become fields, which can be edited."""
+    ranges, own = ["10.77.0.0/24"], {"team": "shop"}
+    labels = {**own, "weaveipam.io/bgp": "true", "weaveipam.io/manual": "true"}
+    async with controlled(api_server.kubeconfig, daemon, tmp_path / "kubeconfig") as cluster:
+        pool = new("lan", ranges=ranges, services="none", labels=labels)
+        await cluster.client.create(POOLS, {"kind": POOLS.name, **pool})
+        item = await cluster.until("lan", lambda item: condition_of(item, "Manual"))
+        assert item["spec"] == {"ranges": ranges, "services": "bgp", "manual": True, "labels": own}
+        assert cluster.definition("lan")["services"] == "bgp"
+
+        await cluster.client.patch(POOLS, "lan", {"spec": {"services": "none", "manual": None}})
+        await cluster.until_reason("lan", "Ready")
+        assert cluster.definition("lan")["services"] == "none"
+        assert not cluster.definition("lan").get("manual")
+
+
 async def test_manual_is_applied_through_a_daemon_of_the_previous_release(
     api_server: ApiServer, daemon: AnyRelease, tmp_path: Path
 ) -> None:

@@ -31,7 +31,7 @@ from weaveipam.controller.pools.spec import camel, object_name, pool_name, range
 from weaveipam.controller.pools.sync import PoolSync, applied_condition, deleting_condition, was_applied
 from weaveipam.controller.pools.usage import PoolCounts
 from weaveipam.core.protocol.name_pools import are_name_addresses
-from weaveipam.core.protocol.pool_labels import LAYER2_LABEL
+from weaveipam.core.protocol.pool_labels import BGP_LABEL, LAYER2_LABEL, MANUAL_LABEL
 from weaveipam.core.protocol.wording import listed
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import Client, Object
@@ -59,6 +59,9 @@ Seconds between two attempts to delete a pool that is in use.
 It is also how long a pool must be missing before its WeavePool is deleted.
 """
 
+_SETTING_LABELS = (LAYER2_LABEL, BGP_LABEL, MANUAL_LABEL)
+"""The labels that store settings which earlier releases do not know, and copy into a WeavePool's spec."""
+
 
 def register(manager: Manager, *, pod_network: bool = True) -> None:
     """Registers the controller for WeavePools and WeaveReservations. See `ConfigSync` for `pod_network`."""
@@ -84,12 +87,15 @@ async def _check_crd(client: Client) -> None:
 
 def _was_rolled_back(item: Object) -> bool:
     """
-    Returns whether a WeavePool's pool was in `layer2` mode when an earlier release took over.
+    Returns whether an earlier release has written labels in place of settings into a WeavePool's spec.
 
     COMPAT(0.6.0, stored): that release's controller rewrites the spec to `local` with `LAYER2_LABEL`. The
     mode must not return unasked with the next upgrade, because it may have been the reason for the rollback.
+    COMPAT(0.10.0, stored): its controller adds `BGP_LABEL` and `MANUAL_LABEL`. They would override later
+    edits, because applying a manifest does not remove labels that the manifest never had.
     """
-    return LAYER2_LABEL in (item.get("spec") or {}).get("labels", ())
+    labels = (item.get("spec") or {}).get("labels", ())
+    return any(label in labels for label in _SETTING_LABELS)
 
 
 class PoolController:
@@ -202,10 +208,15 @@ class PoolController:
         return await self._reconcile_pool(key, item, pool)
 
     async def _finish_rollback(self, item: Object) -> Object:
-        """Removes `LAYER2_LABEL` from a spec. That counts as an edit, so the pool gets the spec's mode."""
-        spec: Object = {"labels": {LAYER2_LABEL: None}}
+        """Replaces a spec's `_SETTING_LABELS` with fields. That is an edit, so the pool gets the spec."""
+        before, labels = item["spec"], item["spec"]["labels"]
+        spec: Object = {"labels": dict.fromkeys(_SETTING_LABELS)}
+        if labels.get(BGP_LABEL) == "true" and before.get("services") == "none":
+            spec["services"] = "bgp"
+        if labels.get(MANUAL_LABEL) == "true" and before.get("services"):
+            spec["manual"] = before.get("manual", True)
         # `ConfigSync` may regard the mode as applied, and would then never restore it.
-        if self._config.configured(pool_name(item)).get("services") == "layer2":
+        if LAYER2_LABEL in labels and self._config.configured(pool_name(item)).get("services") == "layer2":
             spec["services"] = "layer2"
         return await self._objects.patch(item, {"spec": spec})
 

@@ -570,6 +570,36 @@ def test_a_manual_pool_serves_only_the_services_that_request_it() -> None:
     assert cluster.apply("c", {"weaveipam.io/pools": "public"}) == "10.1.0.1"
 
 
+@pytest.mark.parametrize("others", [[], [{**PUBLIC, "name": "lan", "ranges": "10.2.0.1-10.2.0.2"}]])
+@pytest.mark.parametrize("rule", [{"manual": True}, {"namespace_selector": "team=other"}, FOR_SHOP])
+def test_a_new_rule_does_not_move_a_service_whose_sharing_key_changes(
+    rule: Object, others: list[Object]
+) -> None:
+    """A Service stays in a pool that no longer selects it while its key is added, changed and removed."""
+    cluster, ip = Cluster([PUBLIC]), AddressRange.of("10.1.0.1")
+    table = cluster.state.table
+    assert cluster.apply("a", {}) == "10.1.0.1"
+    cluster.use([{**PUBLIC, **rule}, *others])
+
+    for request in (share("k/1", 80), share("other", 80), {}):
+        table.note_allocation(ip, key_for(table.services["shop", "a"], ip))
+        assert cluster.apply("a", request) == "10.1.0.1"
+
+    assert cluster.apply("a", {"re-evaluate": "true"}) == ("10.2.0.1" if others else "10.1.0.1 NoPool")
+
+
+def test_a_service_leaves_a_manual_pool_if_it_asks_to() -> None:
+    """A Service moves to the address of its new sharing key, and when it stops requesting the pool."""
+    cluster = Cluster([PUBLIC])
+    assert cluster.apply("a", {}) == "10.1.0.1"
+    cluster.use([{**PUBLIC, "manual": True}, {**PUBLIC, "name": "lan", "ranges": "10.2.0.1-10.2.0.2"}])
+    assert cluster.apply("b", share("k", 81)) == "10.2.0.1"
+    assert cluster.apply("c", {"weaveipam.io/pools": "public"}) == "10.1.0.2"
+
+    assert cluster.apply("a", share("k", 80)) == "10.2.0.1"
+    assert cluster.apply("c", share("other", 80)) == "10.2.0.2"
+
+
 def test_a_service_withholds_only_addresses_that_it_may_have() -> None:
     """A Service that nobody serves withholds a restricted address only while its namespace is selected."""
     cluster = Cluster([FOR_SHOP])

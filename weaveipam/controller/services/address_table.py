@@ -20,7 +20,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 
 from ring.address import Family, Range
 from weaveipam.controller.free_list import AddressRange
@@ -46,6 +46,13 @@ def key_for(service: Service, ip: AddressRange) -> str:
     if len(text) > SHARING_CHARACTERS_MAX:
         text = hashlib.sha256(text.encode()).hexdigest()
     return f"{PREFIX}{SHARED}{text}/{ip.address}"
+
+
+def sharing_key_in(key: str) -> str:
+    """Returns the sharing key in a result of `key_for`, or its hash if it is long, or an empty string."""
+    if not key.startswith(PREFIX + SHARED):
+        return ""
+    return unquote(key.removeprefix(PREFIX + SHARED).partition("/")[0])
 
 
 def labels_for(service: Service) -> dict[str, str]:

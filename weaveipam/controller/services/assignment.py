@@ -25,7 +25,7 @@ from weaveipam.controller.address_set import AddressSet, union_of
 from weaveipam.controller.allocations import UnavailableAddresses
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.services import shared_addresses, topics
-from weaveipam.controller.services.address_table import AddressTable
+from weaveipam.controller.services.address_table import AddressTable, sharing_key_in
 from weaveipam.controller.services.catalog import STARTING, Catalog, WaitError
 from weaveipam.controller.services.service import (
     ADDRESSES,
@@ -335,13 +335,27 @@ class _Decision:
             return
         # A Service that has addresses stays in its group, even if that group is no longer the default.
         stays_in_group = current_source and current_source.kind == "group" and not service.request_changed
-        sources = self._permitted(current_source) if current_source and stays_in_group else self._candidates()
+        retained = self._retained_pools(current)
+        try:
+            sources = (
+                self._permitted(current_source) if current_source and stays_in_group else self._candidates()
+            )
+        except WaitError as error:
+            if retained and not self._missing_families() and error.event.reason != STARTING:
+                return
+            raise
         is_multi = self._is_multi_pool(sources[0])
         if service.request_changed:
-            plan.addresses = self._still_matching(current, sources, is_multi=is_multi)
+            plan.addresses = self._still_matching(current, sources, is_multi=is_multi, retained=retained)
         if is_multi:
             self._add_from_each_range(sources)
-        elif sources[0].external_ipam:
+        else:
+            self._add_missing_families(sources)
+
+    def _add_missing_families(self, sources: Sequence[AddressSource]) -> None:
+        """Adds an address of each IP family that the plan lacks, or a request for it to an external IPAM."""
+        service, plan = self._service, self._plan
+        if sources[0].external_ipam:
             if missing := self._missing_families():
                 self._request_from_ipam(
                     sources[0], families=missing[:1] if self._is_optional(missing[-1]) else missing
@@ -352,6 +366,20 @@ class _Decision:
                 self._add_family(family, sources)
         elif not plan.addresses:
             self._add_one(service.fallback_families, sources)
+
+    def _retained_pools(self, current: Mapping[AddressRange, AddressSource | None]) -> list[AddressSource]:
+        """
+        Returns the pools of the Service's addresses if only its sharing key has changed, and otherwise none.
+
+        Such a Service has not asked to leave its pools, so it stays even if they no longer select it.
+        """
+        service = self._service
+        former_keys = {"", *(sharing_key_in(self._table.allocated.get(ip, "")) for ip in current)}
+        if service.wants_re_evaluation or not any(
+            map(service.was_served_with_key, former_keys - {service.sharing_key})
+        ):
+            return []
+        return [source for source in current.values() if source and source.pool]
 
     def _candidates(self) -> Sequence[AddressSource]:
         return self._state.catalog.candidates(self._service, self._namespace, self._plan.notes)
@@ -387,14 +415,19 @@ class _Decision:
         sources: Sequence[AddressSource],
         *,
         is_multi: bool,
+        retained: Sequence[AddressSource] = (),
     ) -> dict[AddressRange, AddressSource | None]:
-        """Returns those of the Service's current addresses that still match its annotations."""
+        """
+        Returns those of the Service's current addresses that still match its annotations.
+
+        `retained` lists further sources, in which the Service keeps its addresses but gets no new ones.
+        """
         matching: dict[AddressRange, AddressSource | None] = {}
         for ip, source in current.items():
             is_first = is_multi or all(other.family is not ip.family for other in matching)
             shareable = self._shareable(ip.family, sources)
             if (
-                source in sources
+                source in (*sources, *retained)
                 and is_first
                 and (not shareable or ip in shareable)
                 and not self._must_vacate(ip)

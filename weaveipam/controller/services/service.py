@@ -365,6 +365,10 @@ class Service:
         """A digest of the annotations that determine the addresses, used to detect changes to them."""
         return self._digest(self.sharing_key)
 
+    def was_served_with_key(self, sharing_key: str) -> bool:
+        """Returns whether the addresses were chosen for the current request, but with this sharing key."""
+        return self.served_request == self._digest(sharing_key)
+
     def _digest(self, sharing_key: str) -> str:
         return _digest_of([self._primary_addresses, self.names, sharing_key, self.flag(MULTI_POOL)])
 

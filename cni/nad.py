@@ -12,7 +12,7 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from cni.codes import CniError
@@ -47,6 +47,8 @@ class NadIpam:
     """
     The block's `gateway` and the next hops of its routes, which hint at the subnet of a NAD without ranges.
     """
+    fixed: tuple[tuple[Family, Range], ...] = ()
+    """The addresses for which a pod has no alternative: static IPs, and ranges of one address."""
 
     @property
     def fingerprint(self) -> str:
@@ -82,13 +84,19 @@ def _read_plugin(name: str, ipam_type: str, plugin: Mapping[str, Any]) -> NadIpa
     try:
         network = read_network(Verb.ADD, json.dumps(plugin).encode())
         ipam = read_ipam(network, Arguments(()))
-        check_address_count(network, ipam.wants())
+        wants = ipam.wants()
+        check_address_count(network, wants)
         used_gateways(name, ipam)  # rejects a static IP that is the gateway
     except CniError as error:
         return NadIpam(name, ipam_type, error=error.message)
     except RecursionError:
         return NadIpam(name, ipam_type, error="the configuration is nested too deeply")
-    return summarize_ipam(network, ipam)
+    fixed = tuple(
+        (want.family, want.within[0])
+        for want in wants
+        if want.family and sum(part.size for part in want.within) == 1
+    )
+    return replace(summarize_ipam(network, ipam), fixed=fixed)
 
 
 def summarize_ipam(network: Network, ipam: Ipam) -> NadIpam:

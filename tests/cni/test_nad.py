@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from cni.nad import NadIpam, read_nad
-from ring.address import parse_range
+from ring.address import format_range, parse_range
 
 
 def read(config: Any) -> tuple[NadIpam, ...]:
@@ -45,3 +45,17 @@ def test_an_error_is_that_of_an_add() -> None:
 def test_other_configurations_are_ignored(config: Any) -> None:
     """Configurations that do not call our plugin are ignored."""
     assert () == read(config)
+
+
+@pytest.mark.parametrize(
+    ("ipam", "fixed"),
+    [
+        ({"addresses": [{"address": "10.0.0.5/24"}, {"address": "10.0.0.9/24"}]}, ["10.0.0.5", "10.0.0.9"]),
+        ({"range": "10.0.0.5-10.0.0.5/24"}, ["10.0.0.5"]),
+        ({"range": "10.0.0.5-10.0.0.7/24", "exclude": ["10.0.0.6/32"]}, []),
+    ],
+)
+def test_an_address_without_an_alternative_is_fixed(ipam: dict[str, Any], fixed: list[str]) -> None:
+    """Static IPs and ranges of one address are fixed, but the single addresses of a split range are not."""
+    (block,) = read({"cniVersion": "1.0.0", "type": "macvlan", "ipam": {"type": "weaveipam", **ipam}})
+    assert fixed == [format_range(*part) for part in block.fixed]

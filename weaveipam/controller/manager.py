@@ -25,6 +25,7 @@ from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from weaveipam.client.internal_client import InternalClient
+from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.controller.address_set import AddressSet
 from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.log import Log
@@ -66,6 +67,15 @@ class Unserved(NamedTuple):
     message: str
 
 
+class RangeSource(NamedTuple):
+    """An object whose ranges a controller keeps in pools, such as a machine pool."""
+
+    name: str
+    """The kind and the name of the object."""
+    promised: AddressSet
+    """The addresses that the object's clients depend on, even while they are not allocated."""
+
+
 async def _always_leads() -> bool:
     return True
 
@@ -100,6 +110,8 @@ class Manager:
         self.pools = PoolCache(self.daemon, self.clock, self.log)
         self._runners: list[Callable[[], Coroutine[Any, Any, None]]] = []
         self._resigned = asyncio.Event()
+        self._with_range_sources: set[str] = set()
+        """The controllers that have range sources, except those whose prerequisite is known to be absent."""
         self._shared: dict[Hashable, tuple[Any, asyncio.Task[None]]] = {}
         self._users: Counter[Hashable] = Counter()
 
@@ -107,12 +119,28 @@ class Manager:
         """Adds a controller, whose `name` appears in the log. Call this before `run`."""
         self._runners.append(partial(self._keep_running, name, setup))
 
+    def find_range_sources(self, claimant: PoolDefinition, addresses: AddressSet) -> list[RangeSource] | None:
+        """
+        Returns the objects whose ranges have any of the addresses that the pool `claimant` is about to take.
+
+        The result is None while a controller has not read its objects, for example after a change of leader.
+        """
+        sources: list[RangeSource] = []
+        for name in self._with_range_sources:
+            controller = self.controllers.get(name)
+            if controller is None or not controller.started.is_set():
+                return None
+            sources += (source for find in controller.range_sources for source in find(claimant, addresses))
+        return sources
+
     def add_while(
         self,
         name: str,
         find: Callable[[], Awaitable[T | None]],
         setup: Callable[[Controller, T], Awaitable[None]],
         poll_max_s: float = POLL_MAX_S,
+        *,
+        has_range_sources: bool = False,
     ) -> None:
         """
         Adds a controller that only runs while a prerequisite, such as a CRD, is installed.
@@ -124,7 +152,10 @@ class Manager:
             setup: Receives the result of `find` as its second argument. The controller is restarted whenever
                 that result changes.
             poll_max_s: The maximum interval between two calls of `find`, in seconds.
+            has_range_sources: Whether `setup` adds to `Controller.range_sources`.
         """
+        if has_range_sources:
+            self._with_range_sources.add(name)
 
         async def supervise() -> None:
             async with AsyncExitStack() as running:
@@ -135,6 +166,11 @@ class Manager:
                     except Exception as error:  # noqa: BLE001 - the next check may succeed
                         self.log.failed(name, error)
                         installed = previous
+                    else:
+                        if not installed:
+                            self._with_range_sources.discard(name)
+                        elif has_range_sources:
+                            self._with_range_sources.add(name)
                     if installed != previous:
                         await running.aclose()
                         if installed:
@@ -209,8 +245,8 @@ class Controller:
         self.queues: list[WorkQueue[Any]] = []
         self.unserved: list[Callable[[], Iterable[Unserved]]] = []
         """Functions that list the objects that this controller cannot serve, for `weaveipam check`."""
-        self.range_sources: list[Callable[[str, AddressSet], Iterable[str]]] = []
-        """Functions that name the objects for which this controller keeps a network's addresses in pools."""
+        self.range_sources: list[Callable[[PoolDefinition, AddressSet], Iterable[RangeSource]]] = []
+        """Functions that provide this controller's part of `Manager.find_range_sources`."""
         self.started = asyncio.Event()
         """Set when the queues start processing."""
         self.cleanup = AsyncExitStack()

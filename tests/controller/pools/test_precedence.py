@@ -9,7 +9,9 @@ import pytest
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.processes import Daemon
 from support.all_clients import MACHINE_POOLS, serving_all
+from support.machine_claims import install_claims
 from support.manager import NAMESPACE
+from weaveipam.controller.machine_claims import metal3
 from weaveipam.controller.pools.config_sync import FILE, NAME
 from weaveipam.controller.pools.deletion import POOLS
 from weaveipam.kube.client import CONFIG_MAPS
@@ -51,3 +53,23 @@ async def test_a_machine_pool_gives_way(own_api_server: ApiServer, daemon: Daemo
         await cluster.eventually(lambda: cluster.ranges() == before)
         await cluster.settle()
         assert 1 == sum("10.200.1.0/24, which pool lb takes" in str(it) for it in cluster.reports)
+
+
+async def test_a_preallocated_address_is_not_unused(
+    own_api_server: ApiServer, daemon: Daemon, tmp_path: Path
+) -> None:
+    """A Service pool waits while a Metal3 pool keeps one of its addresses for a host that has no claim."""
+    await install_claims(own_api_server.kubeconfig, tmp_path / "metal3-kubeconfig", "metal3.yaml")
+    async with serving_all(own_api_server.kubeconfig, daemon, tmp_path) as cluster:
+        ranges = [{"start": "10.5.0.10", "end": "10.5.0.40"}]
+        spec = {"namePrefix": "hosts", "pools": ranges, "preAllocations": {"host-2": "10.5.0.30"}}
+        await cluster.make(metal3.POOLS, "hosts", spec)
+        await cluster.until(metal3.POOLS, "hosts", lambda item: condition_of(item, "Ready"))
+
+        await cluster.make(POOLS, "lb", {"ranges": ["10.5.0.30-10.5.0.39"], "services": "remote"})
+        refusal = why_not_ready(await cluster.until(POOLS, "lb", why_not_ready))
+        assert "IPPool team/hosts depend on 10.5.0.30. " in refusal
+
+        await cluster.change(metal3.POOLS, "hosts", spec={"preAllocations": {"host-2": "10.5.0.29"}})
+        await cluster.service("web")
+        await cluster.served("web", "10.5.0.30")

@@ -186,6 +186,40 @@ async def test_an_administrators_pool_takes_unused_addresses(
         assert "does not shrink" in await outcome_of("10.200.0.0/24", "10.201.0.0/24")
 
 
+async def test_an_administrators_pool_leaves_the_addresses_that_a_nad_needs(
+    any_kubeconfig: Path, daemon: Daemon, tmp_path: Path
+) -> None:
+    """A fixed or last address stays with its NAD while no pod runs, and also when the controller restarts."""
+    async with running(any_kubeconfig, [daemon], tmp_path) as site:
+
+        async def outcome_of(name: str, addresses: str, **settings: Any) -> str:
+            await site.apply(POOLS, name, {"ranges": [addresses], **settings})
+            await site.run.advance(1)
+            return str(condition_of(await site.admin.get(POOLS, name), "Ready")["message"])
+
+        await site.put("lan", "192.168.2.10-192.168.2.19/24")
+        await site.put("one", "192.168.3.5-192.168.3.5/24")
+        static = [{"address": "192.168.4.5/24"}, {"address": "192.168.4.9/24"}]
+        await site.put("db", None, addresses=static)
+        await site.rest()
+        before = site.ranges()
+
+        refusal = await outcome_of("lb", "192.168.2.0/24", services="remote")
+        assert "default/lan depend on 192.168.2.10-192.168.2.19. " in refusal
+        assert "default/one depend on 192.168.3.5. " in await outcome_of("more", "192.168.3.0/24")
+        assert "default/db depend on 192.168.4.5. " in await outcome_of("lb", "192.168.4.0/29")
+        await site.stop()
+        await site.start()
+        await site.rest()
+        assert before == site.ranges()
+
+        await site.delete("db")
+        await site.rest()
+        assert "lb" in site.ranges()
+        assert "the cluster has these settings" == await outcome_of("more", "192.168.2.0/24", manual=True)
+        assert await site.add("lan", "web")
+
+
 async def test_a_recreated_nad_costs_no_address_and_no_exclusion(
     any_kubeconfig: Path, daemon: Daemon, tmp_path: Path
 ) -> None:

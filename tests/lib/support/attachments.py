@@ -74,7 +74,7 @@ class Site:
         except ExistsError:
             await self.admin.patch(kind, name, {"spec": spec}, namespace)
 
-    async def put(self, nad: str, addresses: str | None, **ipam: Any) -> None:
+    async def put(self, nad: str, addresses: str | None, /, **ipam: Any) -> None:
         """Creates or changes a NAD."""
         namespace, name = split(nad)
         ipam = {"type": "weaveipam", "range": addresses, **ipam}

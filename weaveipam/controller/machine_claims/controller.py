@@ -41,7 +41,8 @@ def register(manager: Manager, separation: address_spaces.Separation = "shared")
     async def setup(controller: Controller, kinds: Mapping[Kind, Kind]) -> None:
         await MachineClaims(controller, kinds, separation).start()
 
-    manager.add_while("machines", partial(_find_installed_kinds, manager.cached), setup)
+    find = partial(_find_installed_kinds, manager.cached)
+    manager.add_while("machines", find, setup, has_range_sources=True)
 
 
 async def _find_installed_kinds(client: Reader) -> dict[Kind, Kind]:
@@ -97,7 +98,7 @@ class MachineClaims:
             )
             for name, addresses in self._addresses.items()
         }
-        controller.range_sources.append(pools.names_with)
+        controller.range_sources.append(pools.find_range_sources)
         controller.watch(self._namespaces, self._namespace_changed)
         if clusters:
             controller.watch(clusters, lambda key: self._wake(cluster_topic(*key)))

@@ -24,6 +24,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple, TypeAlias
 
 from ring.address import Family, Range
+from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.controller.address_set import AddressSet, union_of
 from weaveipam.controller.free_list import AddressRange, FreeList
 from weaveipam.controller.machine_claims.claim_queue import Age, Claimant, ClaimQueue
@@ -35,6 +36,8 @@ from weaveipam.controller.machine_claims.contract import (
     is_moved,
     is_paused,
 )
+from weaveipam.controller.manager import RangeSource
+from weaveipam.controller.pools.spec import network_of_pool
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.kube.client import Object
 from weaveipam.kube.informer import Key
@@ -274,12 +277,16 @@ class ClaimPools:
                 by_network.setdefault(pool.network, {}).setdefault(family, []).append(addresses)
         return {network: union_of(families) for network, families in by_network.items()}
 
-    def names_with(self, network: str, addresses: AddressSet) -> Iterator[str]:
-        """Yields the kind and name of each pool object whose ranges have any of these addresses."""
+    def find_range_sources(self, claimant: PoolDefinition, addresses: AddressSet) -> Iterator[RangeSource]:
+        """Yields each pool object whose ranges have any of these addresses, with its preallocations."""
+        network = network_of_pool(claimant)
         ranges = [(family, part) for family, parts in addresses.items() for part in parts]
         for key, pool in self.all.items():
             if pool.network == network and any(pool.free_list.meets(*part) for part in ranges):
-                yield f"{key.kind} {'/'.join(filter(None, (key.namespace, key.name)))}"
+                name = "/".join(filter(None, (key.namespace, key.name)))
+                preallocated = filter(pool.free_list.span_of, pool.settings.preallocated.values())
+                promised = union_of(*(AddressSet.of(*ip) for ip in preallocated))
+                yield RangeSource(f"{key.kind} {name}", promised)
 
     def use(self, pool: ClaimPool, holder: Holder, use: UsedAddress) -> None:
         """Records that an address object has an address from a pool."""

@@ -4,7 +4,8 @@ Lets an administrator's pool take unused addresses from the pools that follow te
 The controller puts the ranges of NetworkAttachmentDefinitions (NADs) and of machine pools into *generated*
 pools, unless another pool already has them. An administrator's pool that comes later must get the same
 result, so the generated pool shrinks first. It gives up either the whole overlap or nothing, so that a pool
-which cannot be created takes nothing from a tenant.
+which cannot be created takes nothing from a tenant. An address that a NAD or machine pool has promised to a
+client is not unused, even while that client is absent.
 """
 
 from __future__ import annotations
@@ -17,8 +18,8 @@ from weaveipam.client.errors import RefusedError
 from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.config.pool_patch import apply_replacement
 from weaveipam.config.pools import parse_pool
-from weaveipam.controller.address_set import AddressSet, texts_of
-from weaveipam.controller.manager import Controller
+from weaveipam.controller.address_set import AddressSet, texts_of, union_of
+from weaveipam.controller.manager import Controller, RangeSource
 from weaveipam.controller.pools.derived import (
     KEEP_LABEL,
     has_link_settings,
@@ -61,6 +62,13 @@ def is_generated(table: PoolDefinition) -> bool:
     return is_derived(table) or (table.get("labels") or {}).get(MANAGED_BY_LABEL) == "claims"
 
 
+def _describe(table: PoolDefinition, addresses: AddressSet, sources: list[RangeSource] | None) -> str:
+    """Says which objects a generated pool has the addresses for."""
+    names = sorted({source.name for source in sources or ()})
+    description = f"pool {table['name']} has the addresses {listed(texts_of(addresses))}"
+    return f"{description} for {listed(names)}" if names else description
+
+
 class Precedence:
     """Writes the pools of WeavePools and of the configuration."""
 
@@ -88,8 +96,9 @@ class Precedence:
             await self._pools.refresh()
             overlaps = self._find_overlaps(name, wanted)
             for table, addresses in overlaps:
-                if obstacle := await self._find_obstacle(table, addresses):
-                    raise RefusedError(Reason.CONFLICT, f"{self._describe(table, addresses)}, {obstacle}")
+                sources = self._manager.find_range_sources(wanted, addresses)
+                if obstacle := await self._find_obstacle(table, addresses, sources):
+                    raise RefusedError(Reason.CONFLICT, f"{_describe(table, addresses, sources)}, {obstacle}")
             await self._move_addresses(name, wanted, overlaps)
 
     async def _move_addresses(self, name: str, wanted: PoolDefinition, overlaps: Iterable[_Overlap]) -> None:
@@ -97,7 +106,7 @@ class Precedence:
         shrunk = []
         try:
             for table, addresses in overlaps:
-                await self._shrink(table, addresses, name)
+                await self._shrink(table, addresses, name, wanted)
                 shrunk.append(table)
             await self._pools.put(name, wanted)
         except RefusedError as error:
@@ -137,7 +146,9 @@ class Precedence:
             return []
         return [(table, common) for table, common in overlaps if is_generated(table)]
 
-    async def _find_obstacle(self, table: PoolDefinition, addresses: AddressSet) -> str:
+    async def _find_obstacle(
+        self, table: PoolDefinition, addresses: AddressSet, sources: list[RangeSource] | None
+    ) -> str:
         """Returns why a generated pool must keep some of the addresses and what to do, or an empty string."""
         network = network_of_pool(table)
         if is_derived(table) and not may_shrink(table):
@@ -151,6 +162,14 @@ class Precedence:
                 f"and keeps {listed(texts_of(withheld))} out of allocation. Choose another range, or replace "
                 "that setting with a WeaveReservation"
             )
+        if sources is None:
+            return "and this change is pending until the controller has read all NADs and machine pools"
+        if promised := union_of(*(source.promised for source in sources)) & addresses:
+            names = sorted({source.name for source in sources if source.promised & addresses})
+            return (
+                f"and the pods or machines of {listed(names)} depend on {listed(texts_of(promised))}. Choose "
+                "another range, or give them other addresses first"
+            )
         if addresses_in([table]) <= addresses and (has_link_settings(table) or imported_subnet(table)):
             return (
                 "and would be deleted, although it was imported or has settings for its link. Choose another "
@@ -163,22 +182,18 @@ class Precedence:
             )
         return ""
 
-    def _describe(self, table: PoolDefinition, addresses: AddressSet) -> str:
-        """Says which objects a generated pool has the addresses for."""
-        finders = [find for it in self._manager.controllers.values() for find in it.range_sources]
-        names = sorted({name for find in finders for name in find(network_of_pool(table), addresses)})
-        description = f"pool {table['name']} has the addresses {listed(texts_of(addresses))}"
-        return f"{description} for {listed(names)}" if names else description
-
-    async def _shrink(self, table: PoolDefinition, addresses: AddressSet, successor: str) -> None:
+    async def _shrink(
+        self, table: PoolDefinition, addresses: AddressSet, successor: str, wanted: PoolDefinition
+    ) -> None:
         """Removes addresses from a generated pool. The members reject this if one has just been allocated."""
-        name, description = table["name"], self._describe(table, addresses)
+        name = table["name"]
         try:
             if remaining := addresses_in([table]) - addresses:
                 await self._pools.set_ranges(name, restrict_ranges(table, remaining))
             else:
                 await self._pools.delete(name)
         except RefusedError as error:
+            description = _describe(table, addresses, self._manager.find_range_sources(wanted, addresses))
             detail = f"{description}, and cannot give them up yet: {error.detail}"
             raise RefusedError(error.reason, detail) from None
         message = f"removed {listed(texts_of(addresses))}, which pool {successor} takes over"

@@ -14,7 +14,7 @@ from functools import partial
 from weaveipam.client.errors import RefusedError
 from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.controller.address_set import AddressSet, texts_of
-from weaveipam.controller.manager import Controller, Manager, Unserved
+from weaveipam.controller.manager import Controller, Manager, RangeSource, Unserved
 from weaveipam.controller.pool_cache import NOT_READY_REASON, refusal_of
 from weaveipam.controller.pools.derived import extend_ranges, is_derived
 from weaveipam.controller.pools.spec import addresses_in, network_of_pool
@@ -54,7 +54,8 @@ _RETRIED = frozenset((POOL_PENDING, "PoolRejected", _IN_USE))
 
 def register(manager: Manager) -> None:
     """Registers the controller, which runs while the NetworkAttachmentDefinition CRD is installed."""
-    manager.add_while("secondary networks", partial(_find_kinds, manager.cached), _setup, CRD_CHECK_S)
+    find = partial(_find_kinds, manager.cached)
+    manager.add_while("secondary networks", find, _setup, CRD_CHECK_S, has_range_sources=True)
 
 
 async def _find_kinds(client: Reader) -> tuple[Kind, ...]:
@@ -72,7 +73,7 @@ async def _setup(controller: Controller, kinds: tuple[Kind, ...]) -> None:
     every = partial(controller.every, REPEAT_S / 2, at_start=True, pause_factor=PAUSE_FACTOR)
     reconciler = NadReconciler(cluster)
     controller.unserved.append(lambda: reconciler.unserved)
-    controller.range_sources.append(reconciler.nads_with)
+    controller.range_sources.append(reconciler.find_range_sources)
     reconcile_soon = every(reconciler.run, pause_s=PAUSE_S)
     collect_soon = every(
         SurplusCollector(cluster, has_whereabouts=WHEREABOUTS_POOLS in kinds).run, pause_s=GRACE_S
@@ -95,19 +96,20 @@ class NadReconciler:
         self._manager = cluster.manager
         self.unserved: list[Unserved] = []
         """The problems of the last pass for `weaveipam check`, without those that may affect no pod."""
-        self._layout = Layout((), {}, ())
-        """The NADs and pools of the last pass."""
 
-    def nads_with(self, network: str, addresses: AddressSet) -> Iterator[str]:
-        """Yields the kind and name of each NAD whose ranges have any of these addresses."""
-        for nad in self._layout.nads:
-            if self._layout.network_of(nad) == network and nad.addresses & addresses:
-                yield f"{NADS.name} {nad}"
+    def find_range_sources(self, claimant: PoolDefinition, addresses: AddressSet) -> Iterator[RangeSource]:
+        """Yields each NAD whose ranges have any of these addresses, with those that `claimant` must leave."""
+        tables = self._manager.pools.tables
+        networks = {network_of_pool(table) for table in tables.values()}
+        layout = Layout(nads_in(self._cluster.nads.objects.values()), tables, networks)
+        for nad in layout.nads:
+            if layout.network_of(nad) == network_of_pool(claimant) and nad.addresses & addresses:
+                yield RangeSource(f"{NADS.name} {nad}", layout.promised_addresses(nad, claimant))
 
     async def run(self) -> Result | None:
         """Makes one pass over all NADs. Requests another pass if the result depends on unwatched state."""
         items = nads_in(self._cluster.nads.objects.values())
-        self._layout = layout = await self._cluster.read_layout(items)
+        layout = await self._cluster.read_layout(items)
         # Check the CRDs again, because whereabouts may have been installed just before its first NAD.
         planner = Planner(
             layout, has_whereabouts=WHEREABOUTS_POOLS in await _find_kinds(self._manager.client)

@@ -17,7 +17,7 @@ from cni.nad import NadIpam, read_nad
 from ring.address import parse_range
 from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.controller.address_set import AddressSet, union_of
-from weaveipam.controller.pools.spec import network_of_pool, ranges_of
+from weaveipam.controller.pools.spec import addresses_in, network_of_pool, ranges_of, usable_in
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.integrations.migration.range_index import RangeIndex
 from weaveipam.kube.client import Kind, Object
@@ -115,6 +115,21 @@ class Layout:
     def pools_in(self, network: str, addresses: AddressSet) -> list[PoolDefinition]:
         """Returns the pools of a network that contain any of these addresses, sorted by name."""
         return [self.pools[name] for name in self._index.overlapping(network, addresses)]
+
+    def promised_addresses(self, nad: Nad, claimant: PoolDefinition) -> AddressSet:
+        """
+        Returns the addresses that a NAD's pods need in order to start, so that `claimant` must not take them.
+
+        These are the NAD's fixed addresses, and its last addresses of a family if `claimant` is for Services.
+        Any other pool continues to serve the NAD's range.
+        """
+        fixed = union_of(*(AddressSet.of(family, part) for family, part in nad.ipam.fixed))
+        if not claimant.get("services"):
+            return fixed
+        pools = self.pools_in(self.network_of(nad), nad.addresses)
+        usable = nad.addresses & union_of(*(usable_in(pool) for pool in pools if not pool.get("services")))
+        remaining = usable - addresses_in([claimant])
+        return fixed | AddressSet({family: usable[family] for family in usable if family not in remaining})
 
     def network_of(self, nad: Nad) -> str:
         """Returns the network in which the pods of a NAD get addresses, once its pool exists."""

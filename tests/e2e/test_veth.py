@@ -12,6 +12,7 @@ import io
 import json
 import os
 import re
+import resource
 import shutil
 import socket
 import subprocess
@@ -45,6 +46,8 @@ from simulations.testbeds.hosts.processes import Daemon
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.reports import Level
 from weaveipam.routing import state
+from weaveipam.routing.firewall.stale_flows import PortChanges
+from weaveipam.routing.pods.departed_pods import DepartedPods
 from weaveipam.routing.pods.host_ports import HostPorts
 from weaveipam.routing.pods.stale_host_ports import INSTALLED_NETWORK
 from weaveipam.routing.state import State, StateFile
@@ -572,7 +575,8 @@ def test_no_old_port_leads_to_the_next_user_of_an_address(node: Node) -> None:
 def restore_host_ports(node: Node) -> None:
     """Reconciles the host ports, as a routes process that has just started."""
     log = PlainLog("json", Level.INFO, io.StringIO())
-    within(node.namespace, HostPorts(str(node.daemon.socket), log).reconcile)
+    ports = HostPorts(str(node.daemon.socket), log)
+    within(node.namespace, partial(DepartedPods(log, lambda: None).clean_up, ports.reconcile))
     assert not log.standing()
 
 
@@ -620,6 +624,14 @@ def test_only_running_pods_get_their_host_ports_back(node: Node) -> None:
     node.call("DEL", pod, runtimeConfig=PORTS)
 
 
+def open_foreign_port(node: Node) -> None:
+    """Opens `PORTS` for a container of another network, which has 10.32.0.251."""
+    foreign: dict[str, Any] = {"name": "other", "cniVersion": "0.4.0", "runtimeConfig": PORTS}
+    foreign["prevResult"] = {"cniVersion": "0.4.0", "ips": [{"version": "4", "address": "10.32.0.251/24"}]}
+    portmap = DEBIAN_PLUGINS / "portmap"
+    within(node.namespace, partial(call_plugin, portmap, "ADD", node.pod(), foreign, node.paths))
+
+
 @pytest.mark.parametrize("kind", [NetworkKind.VETH, NetworkKind.ROUTED])
 def test_saved_rules_of_deleted_pods_are_removed(node: Node, kind: NetworkKind) -> None:
     """A deleted pod's saved rules go, even if its address is in use again. Other networks keep theirs."""
@@ -630,10 +642,7 @@ def test_saved_rules_of_deleted_pods_are_removed(node: Node, kind: NetworkKind) 
     rules6 = run(node.namespace, "ip6tables-save -t nat")
     runtime.delete(old)
     run(node.namespace, f"iptables-restore <<'END'\n{rules}END\nip6tables-restore <<'END'\n{rules6}END")
-    foreign = {"name": "other", "cniVersion": "0.4.0", "runtimeConfig": PORTS}
-    foreign["prevResult"] = {"cniVersion": "0.4.0", "ips": [{"version": "4", "address": "10.32.0.251/24"}]}
-    portmap = DEBIAN_PLUGINS / "portmap"
-    within(node.namespace, partial(call_plugin, portmap, "ADD", node.pod(), foreign, node.paths))
+    open_foreign_port(node)
     runtime.add(node.pod(args=f"IP={reused}"))
     new = node.pod(capabilities=ports)
     addresses = addresses_of(runtime.add(new))
@@ -648,6 +657,75 @@ def test_saved_rules_of_deleted_pods_are_removed(node: Node, kind: NetworkKind) 
         client.sendto(b"arrives", ("10.32.0.1", 8080))
         assert server.recv(64) == b"arrives"
     assert targets(node) == {*addresses, "10.32.0.251"}
+
+
+@pytest.mark.parametrize("kind", [NetworkKind.VETH, NetworkKind.ROUTED])
+def test_a_restarted_container_loses_its_former_rules(node: Node, kind: NetworkKind) -> None:
+    """If a container starts while its chain has saved rules, as after a reboot, only the new rules stay."""
+    runtime, old = node.runtime(kind), node.pod(capabilities=PORTS, args="IP=10.32.0.230")
+    runtime.add(old)
+    rules = run(node.namespace, "iptables-save -t nat")
+    runtime.delete(old)
+    run(node.namespace, f"iptables-restore <<'END'\n{rules}END")
+    new = replace(old, netns=node.lab.add_pod(), args="IP=10.32.0.231")
+    addresses = addresses_of(runtime.add(new))
+    restore_host_ports(node)
+
+    assert targets(node) == set(addresses)
+    assert "10.32.0.230" not in run(node.namespace, "iptables -t nat -S")
+    runtime.delete(new)
+    assert not node.remains()
+
+
+@pytest.mark.parametrize("kind", [NetworkKind.VETH, NetworkKind.ROUTED])
+def test_a_chain_that_hides_a_port_is_reported(node: Node, kind: NetworkKind) -> None:
+    """Another network's chain stays, and is reported if it comes first. The advised command is the cure."""
+    open_foreign_port(node)
+    addresses = addresses_of(node.runtime(kind).add(node.pod(capabilities=PORTS)))
+    log = PlainLog("json", Level.INFO, io.StringIO())
+    reconcile = partial(within, node.namespace, HostPorts(str(node.daemon.socket), log).reconcile)
+    reconcile()
+
+    (problem,) = log.problems()
+    assert problem.kind == "host-port-hidden"
+    assert f"host port 8080/tcp does not reach the pod with {addresses[0]}" in problem.summary
+    assert targets(node) == {*addresses, "10.32.0.251"}
+    run(node.namespace, problem.detail.split("`")[1])
+    assert targets(node) == set(addresses)
+    open_foreign_port(node)
+    reconcile()
+    assert not log.standing()
+
+
+def test_a_failed_sweep_is_retried(node: Node) -> None:
+    """If the conntrack entries cannot be deleted after a change of the rules, the next round deletes them."""
+    pod = node.pod()
+    ports = {"portMappings": [{"hostPort": 8080, "containerPort": 80, "protocol": "udp"}]}
+    node.call("ADD", pod, runtimeConfig=ports)
+    run(node.namespace, "ip link set lo up; iptables -t nat -F; iptables -A INPUT -m state --state NEW")
+    log = PlainLog("json", Level.INFO, io.StringIO())
+    host_ports, departed = HostPorts(str(node.daemon.socket), log), DepartedPods(log, lambda: None)
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    create = partial(socket.socket, type=socket.SOCK_DGRAM)
+
+    def reconcile_and_run_out_of_files() -> PortChanges:
+        changes = host_ports.reconcile()
+        resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
+        return changes
+
+    with within(node.namespace, create) as client, within(Path(pod.netns).name, create) as server:
+        server.bind(("", 80))
+        server.settimeout(PATIENCE_S)
+        client.sendto(b"lost", ("10.32.0.1", 8080))
+        try:
+            within(node.namespace, partial(departed.clean_up, reconcile_and_run_out_of_files))
+        finally:
+            resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+        assert [report.event for report in log.standing()] == ["flows-not-reset"]
+        within(node.namespace, partial(departed.clean_up, host_ports.reconcile))
+        client.sendto(b"arrives", ("10.32.0.1", 8080))
+        assert server.recv(64) == b"arrives"
+    assert not log.standing()
 
 
 def test_the_installed_network_is_known_by_name(daemon: Daemon) -> None:

@@ -26,6 +26,7 @@ from weaveipam.routing.check.inspection import AppliedRouting, HostInspector
 from weaveipam.routing.check.server import remove_socket, serve
 from weaveipam.routing.firewall.expiry import EXPIRY_S, has_service_rules, set_expiry
 from weaveipam.routing.firewall.reconciler import Firewall, FirewallInputs
+from weaveipam.routing.firewall.stale_flows import PortChanges
 from weaveipam.routing.kernel.iptables import IptablesError
 from weaveipam.routing.kernel.netlink import Netlink
 from weaveipam.routing.model import Port, View
@@ -339,10 +340,10 @@ class RoutesLoop:
         tracking = TunnelTracking(self._config.track_tunnel, self._log)
         host_ports = HostPorts(self._config.socket, self._log)
 
-        def update_rules() -> None:
+        def update_rules() -> PortChanges:
             if self._outcome is not None:
                 tracking.reconcile(self._outcome.tunnel, time.monotonic())
-            host_ports.reconcile()
+            return host_ports.reconcile()
 
         while True:
             self._other_rules_due.clear()

@@ -28,6 +28,16 @@ class Port(NamedTuple):
     number: int
 
 
+class PortMapping(NamedTuple):
+    """A host port, and where it leads."""
+
+    host: Address | None
+    """The port's `hostIP`, or None if it is open on all addresses."""
+    port: Port
+    target: Address
+    target_port: int
+
+
 ServicePorts: TypeAlias = Mapping[Address, Collection[Port]]
 """The open ports of each Service address."""
 

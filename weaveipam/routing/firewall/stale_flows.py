@@ -20,7 +20,7 @@ from weaveipam.routing.kernel.nft_netlink import Connection, Kind
 from weaveipam.routing.kernel.nft_schema import Object, Schema
 from weaveipam.routing.kernel.routes import look_up
 from weaveipam.routing.kernel.rules import IPS_DST_NAT, IPS_SRC_NAT
-from weaveipam.routing.model import POD_DEVICES, TUNNEL_DEVICE, Address, Port, Prefix
+from weaveipam.routing.model import POD_DEVICES, TUNNEL_DEVICE, Address, Port, PortMapping, Prefix
 
 _IP: Schema = {"v4_src": (1, bytes), "v4_dst": (2, bytes), "v6_src": (3, bytes), "v6_dst": (4, bytes)}
 _PORTS: Schema = {"num": (1, bytes), "src_port": (2, bytes), "dst_port": (3, bytes)}
@@ -43,6 +43,13 @@ class _Flow(NamedTuple):
     is_dnat: bool
     is_connection: bool
     """Whether the flow has completed a handshake, so that another host would reject its packets."""
+
+
+class PortChanges(NamedTuple):
+    """The host ports whose rules were added, and those whose rules were deleted."""
+
+    opened: frozenset[PortMapping] = frozenset()
+    closed: frozenset[PortMapping] = frozenset()
 
 
 def reset_flows_from_pods(pods: Mapping[Prefix, bool], exceptions: Collection[Prefix]) -> None:
@@ -75,42 +82,38 @@ def reset_flows_from_node(prefixes: Collection[Prefix], node: Address | None) ->
         _delete_unanswered(next(iter(prefixes)).version, is_stale)
 
 
-def reset_flows_to_ports(version: int, ports: Collection[tuple[Address | None, Port]]) -> None:
-    """Deletes the stale entries for host ports, where None is any address. Raises OSError on failure."""
-    local = _local_addresses()
+def reset_flows_of_pods(departed: Collection[Address], ports: PortChanges) -> None:
+    """
+    Deletes the entries of pods that have ended, and those that predate a change of their host port.
 
-    def is_stale(flow: _Flow) -> bool:
-        is_mapped = (None, flow.port) in ports or (flow.destination, flow.port) in ports
+    An address that is still routed may have a holder, such as the next pod or a virtual machine that has
+    migrated. Its established connections are kept, because only that holder can accept their packets.
+
+    Raises:
+        OSError: netlink fails.
+    """
+    closed = {(it.port, it.target) for it in ports.closed}
+    opened = {(it.host, it.port) for it in ports.opened}
+    local = _local_addresses() if opened else {}
+
+    def is_untranslated(flow: _Flow) -> bool:
+        is_mapped = (None, flow.port) in opened or (flow.destination, flow.port) in opened
         return is_mapped and flow.destination in local and not flow.is_dnat
 
-    _delete_unanswered(version, is_stale)
-
-
-def reset_flows_to_targets(version: int, targets: Collection[tuple[Port, Address]]) -> None:
-    """Deletes the entries that lead from a host port to an address. Raises OSError if netlink fails."""
-
-    def is_stale(flow: _Flow) -> bool:
-        return flow.is_dnat and (flow.port, flow.destination) in targets
-
-    _delete_involving(version, {address for _, address in targets}, is_stale)
-
-
-def reset_flows_of_pods(addresses: Collection[Address]) -> None:
-    """
-    Deletes the entries from and to the addresses of pods that have ended. Raises OSError if netlink fails.
-
-    An address that is still routed may already have a holder, such as a virtual machine that has migrated.
-    Its established connections are kept, because only that holder can accept their packets.
-    """
     with Netlink() as netlink:
-        unused = {address for address in addresses if not look_up(netlink, address).device.number}
+        route_to = cache(partial(look_up, netlink))
 
-    def is_stale(flow: _Flow) -> bool:
-        gone = unused if flow.is_connection else addresses
-        return flow.source in gone or flow.destination in gone
+        def is_stale(flow: _Flow) -> bool:
+            ends = [address for address in (flow.source, flow.destination) if address in departed]
+            if flow.is_dnat and (flow.port, flow.destination) in closed:
+                ends.append(flow.destination)
+            return any(not (flow.is_connection and route_to(address).device.number) for address in ends)
 
-    for version in FAMILIES:
-        _delete_involving(version, [it for it in addresses if it.version == version], is_stale)
+        addresses = {*departed, *(target for _, target in closed)}
+        for version in FAMILIES:
+            _delete_involving(version, [it for it in addresses if it.version == version], is_stale)
+    for version in {it.target.version for it in ports.opened}:
+        _delete_unanswered(version, is_untranslated)
 
 
 def _local_addresses() -> dict[Address, set[int]]:

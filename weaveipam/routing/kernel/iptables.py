@@ -49,6 +49,10 @@ class Iptables:
     variant: str
     """One of `VARIANTS`, or an empty string for the binaries without a variant in their names."""
 
+    def program(self, version: int) -> str:
+        """Returns the name of the binary for an IP version, such as `ip6tables-nft`."""
+        return PROGRAMS[version] + (f"-{self.variant}" if self.variant else "")
+
     def run(self, version: int, arguments: Sequence[str]) -> str | None:
         """
         Runs `iptables` or `ip6tables`, and returns its output, or None if it exits with an error.
@@ -87,7 +91,7 @@ class Iptables:
     def _execute(
         self, version: int, suffix: str, arguments: Sequence[str], text: str
     ) -> subprocess.CompletedProcess[str]:
-        name = PROGRAMS[version] + (f"-{self.variant}" if self.variant else "") + suffix
+        name = self.program(version) + suffix
         program = shutil.which(name)
         if program is None:
             raise IptablesError(f"{name} was not found: install the package iptables")

@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Collection
 
 from weaveipam.core.protocol.reports import Report
-from weaveipam.routing.firewall.stale_flows import reset_flows_of_pods
+from weaveipam.routing.firewall.stale_flows import PortChanges, reset_flows_of_pods
 from weaveipam.routing.model import Address
 from weaveipam.system.log import PlainLog
 
@@ -31,6 +31,8 @@ class DepartedPods:
         self._wake = wake
         self._lock = threading.Lock()
         self._addresses: set[Address] = set()
+        self._ports = PortChanges()
+        """The changes of host ports whose entries still have to be deleted."""
 
     def add(self, addresses: Collection[Address]) -> None:
         """Queues the addresses of pods that have ended. Safe to call from any thread."""
@@ -38,22 +40,28 @@ class DepartedPods:
             self._addresses.update(addresses)
         self._wake()
 
-    def clean_up(self, update_rules: Callable[[], object]) -> None:
+    def clean_up(self, update_rules: Callable[[], PortChanges]) -> None:
         """
-        Calls `update_rules`, deletes the entries of any queued addresses, and then pauses.
+        Calls `update_rules`, and deletes the entries of the queued addresses and of the changed host ports.
 
-        The rules come first, because the next packet to a leftover host port would recreate its entry.
+        The rules come first, because the next packet to a leftover host port would recreate its entry. If
+        the entries cannot be deleted, the next call tries again.
         """
         with self._lock:
             addresses, self._addresses = self._addresses, set()
         started_at, report = time.monotonic(), None
-        update_rules()
-        if not addresses:
+        opened, closed = update_rules()
+        self._ports = PortChanges(self._ports.opened | opened, self._ports.closed | closed)
+        if not (addresses or any(self._ports)):
             return
         try:
-            reset_flows_of_pods(addresses)
+            reset_flows_of_pods(addresses, self._ports)
+            self._ports = PortChanges()
         except OSError as error:
+            with self._lock:
+                self._addresses |= addresses
             why = f"{error}. The kernel needs the module nf_conntrack_netlink"
             report = Report.warning("flows-not-reset", why=why)
         self._log.update("departed pods", report)
-        time.sleep(min(PAUSE_FACTOR * (time.monotonic() - started_at), PAUSE_MAX_S))
+        if addresses:
+            time.sleep(min(PAUSE_FACTOR * (time.monotonic() - started_at), PAUSE_MAX_S))

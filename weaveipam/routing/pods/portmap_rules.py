@@ -12,7 +12,7 @@ from ipaddress import IPv4Address, ip_address
 from typing import Any, NamedTuple
 
 from weaveipam.routing.firewall.chains import HOST_PORTS, PARENTS
-from weaveipam.routing.model import Address, Port
+from weaveipam.routing.model import Address, Port, PortMapping
 
 DISPATCH = PARENTS[HOST_PORTS][1]
 """The chain that jumps to the chain of each pod."""
@@ -39,8 +39,7 @@ class PodPorts(NamedTuple):
     container: str
     address: Address
     chain: str
-    ports: Sequence[tuple[Address | None, Port]]
-    """Each port with its `hostIP`, or with None if it is open on all addresses."""
+    mappings: Sequence[PortMapping]
     rules: Sequence[Rule]
     """All rules that the ports need, including shared ones. A chain is filled before a rule jumps to it."""
 
@@ -58,13 +57,15 @@ def pod_ports(container: str, address: Address, network: Mapping[str, Any]) -> P
     sources, external = _masqueraded_sources(address, config), config.get("externalsetmarkchain")
     rules = _mark_rules(config.get("markmasqbit", _DEFAULT_MARK_BIT)) if sources and not external else []
     target = str(address) if isinstance(address, IPv4Address) else f"[{address}]"
-    ports: list[tuple[Address | None, Port]] = []
+    ports: list[PortMapping] = []
     for entry in mappings:
         host = ip_address(entry["hostip"]) if entry.get("hostip") else type(address)(0)
         if host.version != address.version:
             continue
         port = Port(entry["protocol"].lower(), entry["hostport"])
-        ports.append((None if host.is_unspecified else host, port))
+        ports.append(
+            PortMapping(None if host.is_unspecified else host, port, address, entry["containerport"])
+        )
         match = ["-p", port.protocol, "--dport", str(port.number)]
         if not host.is_unspecified:
             match += ["-d", str(host)]

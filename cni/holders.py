@@ -10,12 +10,19 @@ from cni.sandboxes import Presence, Sandboxes
 from cni.traces import attachment_of
 from cni.virtual_machines import launcher_prefix
 from ring.address import format_address
+from weaveipam.core.protocol.findings import POOL_FULL
 from weaveipam.core.protocol.keys import SHARED, workload_name
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocations, GetAllocations
 from weaveipam.core.protocol.requests.remote import AskMembers, MemberResponses
 from weaveipam.core.protocol.values import GUEST_LABEL
-from weaveipam.core.protocol.wording import IN_USE_ADVICE
+from weaveipam.core.protocol.wording import (
+    IN_USE_ADVICE,
+    OTHER_KEY_ADVICE,
+    RELEASE_ADVICE,
+    USED_ELSEWHERE_ADVICE,
+)
+from weaveipam.daemon.check import held_for_vms
 
 if TYPE_CHECKING:
     from weaveipam.client import responses
@@ -35,6 +42,39 @@ _GUEST_ADVICE = (
     "that pod has ended, but its virtual machine may have migrated and still use the address. The address is "
     "released within two minutes after the virtual machine stops. Otherwise request another address"
 )
+_RESTART_ADVICE = (
+    "the virtual machine's network now needs other addresses, which a running guest cannot get by migrating. "
+    "Restart the virtual machine (`virtctl restart`), or undo the change to its network"
+)
+
+
+def explain_changed_network(request: Allocate, error: CniError) -> CniError | None:
+    """Returns the error for a VM whose guest has addresses that no longer fit its network, or else None."""
+    for unsafe_advice in (OTHER_KEY_ADVICE, USED_ELSEWHERE_ADVICE):
+        message, found, _ = error.message.partition(f". {unsafe_advice}")
+        if found and request.shared:
+            return CniError(error.code, message, _RESTART_ADVICE, error.findings)
+    return None
+
+
+async def explain_shortage(ask: Ask, request: Allocate, error: CniError, *, is_secondary: bool) -> CniError:
+    """
+    Returns the error for a full pool or range, with the virtual machines that hold its addresses.
+
+    The error never advises a release, because the addresses of containers are released automatically.
+    """
+    message, details = error.message.replace(RELEASE_ADVICE, ""), error.details
+    # Other pods skip the lookup, because in a full pod pool all nodes would keep listing all allocations.
+    if is_secondary or launcher_prefix(request.subject.name):
+        queries = [
+            GetAllocations(network=request.network, within=(want.family, part))
+            for want in request.wants
+            for part in want.within
+            if want.family is not None
+        ] or [GetAllocations(pool=pool) for kind, pool in error.findings if kind == POOL_FULL]
+        if held := await held_for_vms.describe_held(ask, queries):
+            message, details = f"{message.removesuffix('.')}. {held}", held_for_vms.ADVICE
+    return CniError(error.code, message, details, error.findings, blame=error.blame, cause=error.cause)
 
 
 async def name_holder(ask: Ask, request: Allocate, error: CniError) -> CniError:

@@ -46,7 +46,7 @@ from cni.gateways import (
     may_have_default_gateway,
     without_default_gateways,
 )
-from cni.holders import name_holder
+from cni.holders import explain_changed_network, explain_shortage, name_holder
 from cni.ipam import Ipam
 from cni.lastroutes import LastRoutes
 from cni.latepods import LatePod, LatePods, late_pod_event, lost_address_event, unused_annotation_event
@@ -313,9 +313,8 @@ class Plugin:
         try:
             response = expect(Allocated, await self._ask(request), is_static=is_static)
         except CniError as error:
-            if error.code is Code.IN_USE:
-                raise pod.choice.explain(await name_holder(self._ask, request, error)) from None
-            raise await self._explain_rejection(error, environment, add_request, pod) from None
+            explained = await self._explain_rejection(error, environment, add_request, request)
+            raise pod.choice.explain(explained) from None
         allocation = response.allocation
         # `_allocate_for_claim` replaces a claim's addresses on purpose, which needs no warning.
         if response.lost and not (is_static and pod.claim):
@@ -332,9 +331,13 @@ class Plugin:
         return allocation
 
     async def _explain_rejection(
-        self, error: CniError, environment: Environment, add_request: AddRequest, pod: PodInfo
+        self, error: CniError, environment: Environment, add_request: AddRequest, request: Allocate
     ) -> CniError:
-        """Adds the state of the NetworkAttachmentDefinition and the pod's annotations to an error."""
+        """Adds the holders of the addresses and the state of the NetworkAttachmentDefinition to an error."""
+        if changed := explain_changed_network(request, error):
+            return changed
+        if error.code is Code.IN_USE:
+            return await name_holder(self._ask, request, error)
         is_secondary = environment.ifname != PRIMARY_INTERFACE
         if (
             is_secondary
@@ -343,8 +346,10 @@ class Plugin:
         ):
             with suppress(CniError):  # keep the original error if the pools cannot be listed
                 pools = await self._list_pools(add_request.address_space, wait_s=0.0)
-                error = await self._nad_status.explain(error, add_request, pod.subject.namespace, pools)
-        return pod.choice.explain(error)
+                error = await self._nad_status.explain(error, add_request, request.subject.namespace, pools)
+        if error.code is Code.EXHAUSTED:
+            return await explain_shortage(self._ask, request, error, is_secondary=is_secondary)
+        return error
 
     async def _allocate_for_claim(
         self, environment: Environment, add_request: AddRequest, pod: PodInfo, claims: ClaimStatuses

@@ -20,7 +20,7 @@ from simulations.testbeds.hosts.pod_cluster import PodCluster
 from simulations.testbeds.installation import install
 from simulations.testbeds.waiting import wait_until
 from support.kubelet import Kubelet
-from weaveipam.kube.client import EVENTS, PODS
+from weaveipam.kube.client import EVENTS, PODS, Object
 
 pytestmark = [pytest.mark.slow, pytest.mark.root]
 
@@ -63,12 +63,23 @@ class Instance:
 
     def launch(self, node: Kubelet) -> Launcher:
         """Starts the first pod, or the target pod of a migration."""
-        name = self._prefix[:58] + uuid.uuid4().hex[:5]
-        uid = node.create(name, labels=self._labels, annotations=self._annotations, generateName=self._prefix)
-        self._labels["kubevirt.io/migrationJobUID"] = str(uuid.uuid4())
+        name, uid = self._create_pod(node)
         primary, address = (node.call("ADD", name, uid, it).partition("/")[0] for it in ("eth0", BLUE))
         assert address.startswith("10."), address
         return Launcher(node, name, uid, primary, address)
+
+    def fail_to_launch(self, node: Kubelet) -> str:
+        """Creates a pod that gets no address on `blue`, and returns the error."""
+        name, uid = self._create_pod(node)
+        error = node.call("ADD", name, uid, BLUE)
+        assert not node.call("DEL", name, uid, BLUE)
+        return error
+
+    def _create_pod(self, node: Kubelet) -> tuple[str, str]:
+        name = self._prefix[:58] + uuid.uuid4().hex[:5]
+        uid = node.create(name, labels=self._labels, annotations=self._annotations, generateName=self._prefix)
+        self._labels["kubevirt.io/migrationJobUID"] = str(uuid.uuid4())
+        return name, uid
 
 
 @pytest.fixture
@@ -214,3 +225,50 @@ def test_annotations_name_the_network(nodes: tuple[Kubelet, Kubelet]) -> None:
     wait(one, warnings)
     (warning,) = warnings()
     assert "net1.weaveipam.io/pools has no effect" in warning
+
+
+@pytest.mark.parametrize("ipam", [{"pools": ["blue"]}, {"range": "10.40.0.0/29"}], ids=["pool", "range"])
+def test_a_full_range_names_the_virtual_machines(nodes: tuple[Kubelet, Kubelet], ipam: Object) -> None:
+    """The errors and `pool-full` count the held addresses on all nodes, and do not advise releasing them."""
+    one, two = nodes
+    created = one.daemon.run("pool", "create", "blue", "--range", "10.40.0.0/29", "--manual")
+    assert 0 == created.returncode, created.stderr
+    wait(two, lambda: two.daemon.run("pool", "show", "blue").returncode == 0)
+    one.ipams[BLUE] = two.ipams[BLUE] = ipam
+    machine = Instance("db")
+    source = machine.launch(one)
+    for node in (two, one, two, one):
+        target = machine.launch(node)
+        source.end()
+        source = target
+
+    errors = [machine.fail_to_launch(two), two.call("ADD", "web", two.create("web"), BLUE)]
+    problems = json.loads(one.daemon.run("check", "--all", "-o", "json").stdout)
+    (finding,) = (it["detail"] for it in problems if it["kind"] == "pool-full")
+    for text in (*errors, finding):
+        assert "virtual machines hold 4 of the addresses: default/db (4)" in text
+        assert "`sticky`" in text
+        assert "release unused" not in text
+
+
+@pytest.mark.parametrize("migrations", [0, 1])
+def test_a_changed_network_needs_a_restart(nodes: tuple[Kubelet, Kubelet], migrations: int) -> None:
+    """A sticky VM cannot migrate to another range. The error advises a restart, which works."""
+    one, two = nodes
+    annotations = {"blue.weaveipam.io/sticky": "true"}
+    one.ipams[BLUE] = two.ipams[BLUE] = {"range": "10.32.1.0/24"}
+    machine = Instance("db", annotations)
+    source = machine.launch(one)
+    if migrations:
+        first, source = source, machine.launch(two)
+        first.end()
+
+    one.ipams[BLUE] = two.ipams[BLUE] = {"range": "10.32.2.0/24"}
+    error = machine.fail_to_launch(one if migrations else two)
+    assert source.address in error
+    assert "Restart the virtual machine" in error
+    assert "release" not in error
+    assert "Delete" not in error
+
+    source.end()
+    assert Instance("db", annotations).launch(source.node).address.startswith("10.32.2.")

@@ -10,7 +10,7 @@ from cni.install import program_path
 from simulations.testbeds.hosts.pod_cluster import PodCluster
 from weaveipam.kube.client import PODS, Object
 
-_NETWORK = {"cniVersion": "1.0.0", "name": "net", "type": "macvlan", "ipam": {"type": "weaveipam"}}
+_NETWORK = {"cniVersion": "1.0.0", "name": "net", "type": "macvlan"}
 
 
 class Kubelet:
@@ -21,6 +21,8 @@ class Kubelet:
         self.daemon = cluster.daemons[node]
         self.sandboxes: dict[str, str] = {}
         """The path of the network namespace of each pod that has one."""
+        self.ipams: dict[str, Object] = {}
+        """The settings in the `ipam` block of each interface that has any."""
 
     def create(self, name: str, spec: Object | None = None, **metadata: Any) -> str:
         """Creates the object of a pod, and returns its UID."""
@@ -44,7 +46,11 @@ class Kubelet:
             "CNI_ARGS": f"IgnoreUnknown=1;K8S_POD_NAMESPACE=default;K8S_POD_NAME={name};K8S_POD_UID={uid}",
             "WEAVEIPAM_CNI_SOCKET": str(self.daemon.cni_socket),
         }
-        config = json.dumps(_NETWORK).encode()
+        config = json.dumps(
+            {**_NETWORK, "ipam": {"type": "weaveipam", **self.ipams.get(interface, {})}}
+        ).encode()
         ran = subprocess.run([program_path()], input=config, env=environ, stdout=subprocess.PIPE, check=False)
         result = json.loads(ran.stdout or "{}")
-        return str(result["ips"][0]["address"] if "ips" in result else result.get("msg", ""))
+        if "ips" in result:
+            return str(result["ips"][0]["address"])
+        return "; ".join(result[field] for field in ("msg", "details") if result.get(field))

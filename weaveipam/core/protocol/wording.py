@@ -25,6 +25,8 @@ _SECONDS = re.compile(r"\d+(\.\d+)? s\b")
 REMOVAL_RISK = "Removing a node whose pods are still running causes duplicate IPs"
 IN_USE_ADVICE = "Request another address, because releasing one that is still used causes a duplicate IP"
 OTHER_KEY_ADVICE = "Use another key, or release this one once its addresses are no longer used"
+RELEASE_ADVICE = ", or release unused addresses"
+USED_ELSEWHERE_ADVICE = "Delete those containers first"
 UPGRADE_ADVICE = "upgrade the older daemons, and do not remove them, because their pods are still running"
 DUPLICATE_ADVICE = (
     "Recreate one of the two pods, or give one of the machines another address. Release a key only after its "

@@ -24,7 +24,7 @@ from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.values import MANAGED_BY_SERVICES, Allocation
-from weaveipam.core.protocol.wording import IN_USE_ADVICE, listed
+from weaveipam.core.protocol.wording import IN_USE_ADVICE, RELEASE_ADVICE, listed
 from weaveipam.core.requests.resolve import AddressQuery
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import with_advice
@@ -118,10 +118,7 @@ def _why_full(local: LocalState, query: AddressQuery) -> str:
         remedy = f"Add a range to the definition of {'a' if query.slices[1:] else 'the'} pool"
     verb = _verb(query, "is", "are")
     also_full = "".join(f", so pool {pool} is full too" for pool in _covered_pools(local, query)[:1])
-    return (
-        f"{_subject(query)} {verb} full ({size} of {size} in use){also_full}. "
-        f"{remedy}, or release unused addresses."
-    )
+    return f"{_subject(query)} {verb} full ({size} of {size} in use){also_full}. {remedy}{RELEASE_ADVICE}."
 
 
 def _covered_pools(local: LocalState, query: AddressQuery) -> list[str]:

@@ -23,6 +23,7 @@ from weaveipam.core.protocol.effects import Durability, Persist, Reply, Step
 from weaveipam.core.protocol.keys import idle_name_key, shared_key
 from weaveipam.core.protocol.requests.allocation import Allocate, Collect
 from weaveipam.core.protocol.values import Allocation
+from weaveipam.core.protocol.wording import USED_ELSEWHERE_ADVICE
 from weaveipam.core.requests.explain import format_allocation, why_over_node_limit
 from weaveipam.core.state.allocation_table import AllocationTable
 from weaveipam.core.state.local_state import LocalState
@@ -147,6 +148,5 @@ def why_used_elsewhere(allocation: Allocation, users: Iterable[Peer]) -> str:
     where = ", ".join(user.name for user in users)
     addresses = format_allocation(allocation)
     return (
-        f"name {allocation.name} has {addresses}, which containers at {where} use. Delete those containers "
-        "first."
+        f"name {allocation.name} has {addresses}, which containers at {where} use. {USED_ELSEWHERE_ADVICE}."
     )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 
 from aiohttp import web
 
@@ -11,7 +12,9 @@ from ring.address import Family
 from ring.ring import Peer
 from weaveipam.client import responses
 from weaveipam.client.cluster_problems import ClusterProblem, combine, problem_document, restart_suspects
+from weaveipam.core.protocol.findings import POOL_FULL
 from weaveipam.core.protocol.requests import Ask, Refusal
+from weaveipam.core.protocol.requests.allocation import GetAllocations
 from weaveipam.core.protocol.requests.network import Depth, Inspection
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.requests.remote import (
@@ -25,6 +28,7 @@ from weaveipam.core.protocol.requests.status import (
     GetStatus,
     Status,
 )
+from weaveipam.daemon.check import held_for_vms
 from weaveipam.daemon.check.network import inspect_members
 from weaveipam.daemon.http.check import FINDINGS
 from weaveipam.daemon.http.documents import (
@@ -76,7 +80,16 @@ async def check_cluster(
     origins = await find_origins(app, [it.pool for it in listed.pools])
     remedies = {name: origin.how_to_grow for name, origin in origins.items()}
     problems = combine(document, me.name, full, managed, remedies)
-    return {**document, "problems": [problem.document() for problem in problems]}
+    explained = await asyncio.gather(*(_name_virtual_machines(ask, problem) for problem in problems))
+    return {**document, "problems": [problem.document() for problem in explained]}
+
+
+async def _name_virtual_machines(ask: Ask, problem: ClusterProblem) -> ClusterProblem:
+    """Adds the virtual machines that hold a full pool's addresses. Returns other problems unchanged."""
+    if problem.kind != POOL_FULL:
+        return problem
+    held = await held_for_vms.describe_held(ask, [GetAllocations(pool=problem.subject)])
+    return replace(problem, detail=f"{problem.detail} {held}. {held_for_vms.ADVICE}.") if held else problem
 
 
 async def read_usage(

@@ -74,7 +74,8 @@ def test_the_quick_start_of_the_readme(tmp_path: Path) -> None:
         docker = f'docker() {{ [ "$1" = build ] || cat {dockerfile.ARCHIVE.name}; }}'
         steps = [f"cd {checkout}; PATH=$PWD:$PATH; {docker}", *sections(ROOT / "README.md")["Quick start"]]
 
-        assert user.cluster.run(user.nodes[0], "\n".join(steps)).endswith("\nhello\n")
+        output = user.cluster.run(user.nodes[0], "\n".join(steps))
+        assert "\nhello\nService:       default/hello\nAnnounced by: " in output
         user.reach("192.0.2.200")
         user.repeat(CHECK)
 

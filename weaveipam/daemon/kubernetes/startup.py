@@ -18,7 +18,6 @@ from weaveipam.daemon.check.cluster import (
     ClusterChecks,
 )
 from weaveipam.daemon.kubernetes.bgp.advertiser import Advertiser
-from weaveipam.daemon.kubernetes.bgp_preview import preview_with_bgp
 from weaveipam.daemon.kubernetes.bootstrap import Bootstrap
 from weaveipam.daemon.kubernetes.check.checker import Checker
 from weaveipam.daemon.kubernetes.ledger_writer import LedgerWriter
@@ -31,6 +30,7 @@ from weaveipam.daemon.kubernetes.registration import Registration
 from weaveipam.daemon.kubernetes.services.calico import detections
 from weaveipam.daemon.kubernetes.services.driver import ElectionDriver
 from weaveipam.daemon.kubernetes.services.host_ports import host_port_conflicts
+from weaveipam.daemon.kubernetes.services.preview import preview
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.daemon.kubernetes.workloads import WorkloadReader
 from weaveipam.daemon.reload import Reloader
@@ -158,7 +158,7 @@ async def start_kubernetes(
         checker,
         services.outages,
         note_revision,
-        partial(preview_with_bgp, client, services.read_view),
+        partial(preview, client, services.read_view),
         PodLocator(client).find,
         WorkloadReader(client),
     )

@@ -13,6 +13,7 @@ from contextlib import suppress
 from ipaddress import ip_address
 from typing import NamedTuple, cast
 
+from ring.address import parse_address
 from weaveipam.client.responses import AnnouncementPreview
 from weaveipam.core.protocol.values import Pool
 from weaveipam.daemon.kubernetes.services.cache import parse_addresses, read_service
@@ -22,12 +23,17 @@ from weaveipam.daemon.kubernetes.services.endpoints import list_endpoints
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.presence import ClusterView
 from weaveipam.daemon.kubernetes.services.terms import YIELDING
+from weaveipam.kube import frr
 from weaveipam.kube.client import CONFIG_MAPS, NODES, Client, NotFoundError, Object
 from weaveipam.kube.service_classes import CLASSLESS_KEY, how_to_serve, served_classes
 from weaveipam.kube.service_status import SERVICES, SETTINGS, Announced, Mode, announced_by, is_announced
 
 _NO_POOL = "it is in none of these pools"
 _DISABLED = "weaveipam does not serve Services. Set the Helm value services.enabled, or apply deploy/services"
+_BGP_DISABLED = (
+    "BGP is disabled. Set the Helm values services.bgp.enabled and services.bgp.namespace, "
+    "or apply deploy/bgp"
+)
 
 
 class Candidate(NamedTuple):
@@ -91,7 +97,22 @@ async def preview(
     if has_announcers or any(pool.announcer_selector or pool.node_selector for pool in pools):
         labels = {it["name"]: it["labels"] for it in (await client.listing(NODES, keep=_reduce_node)).items}
     takeover = Takeover(pools, speakers, candidates, classes, labels)
-    return await asyncio.to_thread(predict, takeover, await read_view())
+    rows = await asyncio.to_thread(predict, takeover, await read_view())
+    await _mark_disabled_bgp(client, pools, rows)
+    return rows
+
+
+async def _mark_disabled_bgp(
+    client: Client, pools: Sequence[Pool], rows: Sequence[AnnouncementPreview]
+) -> None:
+    """Marks the `bgp` addresses as `disabled` unless the daemons may use FRR-K8s."""
+    bgp_pools = [pool for pool in pools if pool.services == "bgp"]
+    if not bgp_pools or (await frr.find_namespace(client))[1]:
+        return
+    for row in rows:
+        is_bgp = any(pool.range_with(*parse_address(row["address"])) for pool in bgp_pools)
+        if is_bgp and row["state"] not in {"blocked", "disabled"}:
+            row["state"], row["why"] = "disabled", _BGP_DISABLED
 
 
 def select_addresses(

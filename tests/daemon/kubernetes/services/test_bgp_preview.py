@@ -12,8 +12,8 @@ from simulations.testbeds.apiserver import ApiServer
 from support.kubernetes_page import ROOT, Kubectl
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.node_profile import NodeProfile
-from weaveipam.daemon.kubernetes.bgp_preview import preview_with_bgp
 from weaveipam.daemon.kubernetes.services.presence import ClusterView
+from weaveipam.daemon.kubernetes.services.preview import preview
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import Client
 
@@ -42,7 +42,7 @@ def test_bgp_addresses_need_bgp_enabled(own_api_server: ApiServer, tmp_path: Pat
     async def read_states() -> list[str]:
         addresses = {"default/web": ["198.51.100.7", "203.0.113.7"]}
         async with Client(from_kubeconfig([tmp_path / "daemon.yaml"])) as client:
-            return [row["state"] for row in await preview_with_bgp(client, read_view, POOLS, {}, addresses)]
+            return [row["state"] for row in await preview(client, read_view, POOLS, {}, addresses)]
 
     assert asyncio.run(read_states()) == ["disabled", "idle"]
     user.run(f"kubectl apply -k {ROOT}/deploy/bgp")

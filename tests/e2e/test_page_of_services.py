@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -11,9 +12,11 @@ import pytest
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.announcing_cluster import AnnouncingCluster
 from simulations.testbeds.hosts.namespaces import why_unavailable
+from simulations.testbeds.waiting import async_wait_until
 from support.browser import Page, browsing, chromium
 from support.real_page import add_service, running_with_services, serving_ui
 from weaveipam.kube.client import Client
+from weaveipam.kube.service_status import SERVICES
 
 pytestmark = [
     pytest.mark.slow,
@@ -39,6 +42,10 @@ def cluster(own_api_server: ApiServer, tmp_path: Path) -> Iterator[AnnouncingClu
                 client, name, ["node-2"], {STATIC: DNS, "weaveipam.io/allow-shared-ip": "k"}, port
             )
         await add_service(client, "shop/idle", [], {STATIC: IDLE})
+        # If the controller found both Services waiting, either of them could get the address.
+        await async_wait_until(
+            partial(client.get, SERVICES, "web", "shop"), accept=lambda web: web["status"]["loadBalancer"]
+        )
         await add_service(client, "shop/late", ["node-1"], {STATIC: WEB})
 
     with running_with_services(own_api_server.kubeconfig, 3, tmp_path) as running:

@@ -98,7 +98,7 @@ spec:
         # The plugin and its configuration stay on the host, so the node stays Ready while the daemon
         # restarts.
         - name: cni-install
-          image: weaveipam:0.11.0
+          image: weaveipam:0.12.0
           args:
             - cni
             - install
@@ -120,7 +120,7 @@ spec:
               mountPath: /etc/cni/net.d
       containers:
         - name: weaveipam
-          image: weaveipam:0.11.0
+          image: weaveipam:0.12.0
           args:
             - agent
             - --config=/etc/weaveipam/config.toml

@@ -35,6 +35,7 @@ from support.releases import (
     RELEASE_0_7,
     RELEASE_0_8,
     RELEASE_0_9,
+    RELEASE_0_10,
     AnyRelease,
     check_out,
 )
@@ -44,7 +45,9 @@ from weaveipam.daemon.storage.store import STORE_NAME, Store
 
 pytestmark = pytest.mark.slow
 
-IN_BETWEEN = [pytest.param(commit, marks=pytest.mark.nightly) for commit in (RELEASE_0_9, RELEASE_0_8)]
+IN_BETWEEN = [
+    pytest.param(commit, marks=pytest.mark.nightly) for commit in (RELEASE_0_10, RELEASE_0_9, RELEASE_0_8)
+]
 
 
 class Host(AnyRelease):
@@ -434,6 +437,7 @@ def test_a_name_that_0_2_has_received_is_whole_after_the_upgrade(
         RELEASE_0_7,
         RELEASE_0_8,
         RELEASE_0_9,
+        RELEASE_0_10,
         PREVIOUS,
     ],
 )

@@ -32,3 +32,6 @@ releaseSeries:
   - major: 0
     minor: 11
     contract: v1beta2
+  - major: 0
+    minor: 12
+    contract: v1beta2

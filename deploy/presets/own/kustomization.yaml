@@ -10,7 +10,7 @@ resources:
 images:
   - name: weaveipam
     newName: weaveipam
-    newTag: 0.11.0
+    newTag: 0.12.0
 configMapGenerator:
   - name: weaveipam
     namespace: kube-system

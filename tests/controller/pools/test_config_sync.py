@@ -17,7 +17,7 @@ from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.installation import install_controller
 from simulations.testbeds.waiting import async_wait_until
 from support.manager import NAMESPACE, ManagerRun, managing
-from support.releases import PREVIOUS, check_out, controller_of
+from support.releases import RELEASE_0_10, check_out, controller_of
 from weaveipam.controller.pools.config_sync import DEFAULT_RANGE, FILE, NAME
 from weaveipam.controller.pools.controller import register
 from weaveipam.controller.pools.deletion import POOLS
@@ -202,14 +202,14 @@ async def test_the_first_pool_for_services_comes_with_an_upgrade(site: Site, dae
 async def test_an_upgrade_applies_manual_of_an_unchanged_configuration(
     site: Site, daemon: Daemon, api_server: ApiServer, tmp_path: Path
 ) -> None:
-    """The previous release counted such a configuration as applied, although it had dropped `manual`."""
+    """0.10.0 counted such a configuration as applied, although it had dropped `manual`."""
 
     async def is_applied() -> bool:
         items = (await site.admin.listing(CONFIG_MAPS)).items
         return any('"web"' in item.get("data", {}).get("applied", "") for item in items)
 
     await site.configure('services = "layer2"\nmanual = true', pods=[FIRST], web=["192.0.2.0/28"])
-    previous = check_out(PREVIOUS, tmp_path / "previous", "weaveipam", "ring", "cni")
+    previous = check_out(RELEASE_0_10, tmp_path / "previous", "weaveipam", "ring", "cni")
     with controller_of(previous, daemon, api_server.kubeconfig):
         await async_wait_until(is_applied)
     assert not any(pool["definition"].get("manual") for pool in daemon.ask("GET", "/v1/pools"))

@@ -26,7 +26,7 @@ from support.daemon_clients import Counting
 from support.loopback import own_place
 from support.management import Kubectl
 from support.manager import ManagerRun, managing
-from support.releases import PREVIOUS, AnyRelease, check_out
+from support.releases import RELEASE_0_10, AnyRelease, check_out
 from weaveipam import __version__
 from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.controller.manager import RETRY_S, Manager
@@ -250,11 +250,11 @@ async def test_a_pool_follows_edits_after_a_rollback(
         assert not cluster.definition("lan").get("manual")
 
 
-async def test_manual_is_applied_through_a_daemon_of_the_previous_release(
+async def test_manual_is_applied_through_a_daemon_of_0_10(
     api_server: ApiServer, daemon: AnyRelease, tmp_path: Path
 ) -> None:
     """A controller that is upgraded before its daemon keeps `manual`, in a new pool and in an edited one."""
-    daemon.run(check_out(PREVIOUS, tmp_path / "previous", "weaveipam", "ring", "cni"))
+    daemon.run(check_out(RELEASE_0_10, tmp_path / "previous", "weaveipam", "ring", "cni"))
     daemon.wait_ready()
     assert __version__ != daemon.ask("GET", "/v1/status")["version"]
     daemon.ask("POST", "/v1/pools", {"name": "old", "ranges": ["10.77.0.0/24"], "services": "layer2"})

@@ -29,8 +29,10 @@ RELEASE_0_8 = "8211c0cf"
 """The commit of 0.8.0."""
 RELEASE_0_9 = "ad510ba8"
 """The commit of 0.9.0."""
-PREVIOUS = "3c75d53a"
-"""The commit of the previous release, 0.10.0."""
+RELEASE_0_10 = "3c75d53a"
+"""The commit of 0.10.0."""
+PREVIOUS = "3b809c4b"
+"""The commit of the previous release, 0.11.0."""
 
 
 def check_out(commit: str, directory: Path, *paths: str) -> Path:

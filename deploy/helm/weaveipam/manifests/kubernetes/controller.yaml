@@ -242,7 +242,7 @@ spec:
           type: spc_t
       containers:
         - name: controller
-          image: weaveipam:0.11.0
+          image: weaveipam:0.12.0
           args:
             - controller
             - --http=127.0.0.1:6786

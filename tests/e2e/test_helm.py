@@ -324,7 +324,7 @@ def test_a_bundled_pod_network_keeps_its_addresses(user: Administrator) -> None:
 
 
 def test_layer2_needs_no_preparation_of_microk8s(user: Administrator) -> None:
-    """A pool in the values is `local` by default, and the notes omit MicroK8s's restarts for `layer2`."""
+    """A pool in the values is `local` by default, and the notes warn of that and of MicroK8s's restarts."""
     command = (
         f"{INSTALL} --dry-run --set distribution=microk8s,podNetwork.enabled=false,services.enabled=true"
     )
@@ -332,7 +332,8 @@ def test_layer2_needs_no_preparation_of_microk8s(user: Administrator) -> None:
         pools = f'[{{"name": "lan", "ranges": ["192.0.2.0/28"]{more}}}]'
         output = user.run(f"{command} --set-json 'services.pools={pools}'")
         assert f'services = "{mode}"' in output
-        assert ("no-cert-reissue" in output) is (mode == "local")
+        for note in ("no-cert-reissue", "pool lan does not set `services`"):
+            assert (note in output) is (mode == "local")
 
 
 def test_the_pod_network_needs_a_safe_method_of_calico(user: Administrator) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import operator
 import socket
 import subprocess
 import sys
@@ -67,7 +68,7 @@ apiVersion: weaveipam.io/v1
 kind: WeavePool
 metadata: {{name: lan}}
 spec:
-  ranges: [192.0.2.200-192.0.2.203]
+  ranges: [192.0.2.200-192.0.2.204]
   services: layer2
   manual: true
   announcerSelector: kubernetes.io/os=linux
@@ -89,6 +90,13 @@ metadata: {{name: routed}}
 spec: {{ranges: [10.61.0.0/16], manual: true, masquerade: false}}
 """
 """Pools with the settings that are stored as labels. None may serve an ordinary Service automatically."""
+EDITS = {
+    "lan": ("manual", {"manual": False, "ranges": ["192.0.2.200-192.0.2.205"]}),
+    "system": ("fast_failover", {"fastFailover": False}),
+    "routed": ("masquerade", {"masquerade": True}),
+    "fast": ("manual", {"manual": False}),
+}
+"""For each pool, a setting in the daemons' definition, and the edit that restores its default."""
 _SAVE_IMAGE = """
 import pathlib, sys
 from simulations.testbeds.kubernetes.image import Image
@@ -381,6 +389,15 @@ def install_previous_with_pools(user: User) -> None:
     user.apply(POOLS)
 
 
+def start_echo_server(user: User) -> None:
+    """Starts the pod `echo` on the second node, and its Service `waiting`, which no pool may serve."""
+    pod = workload.idle_pod("echo", "node-2")
+    pod["metadata"]["labels"] = {"app": "echo"}
+    pod["spec"]["containers"][0]["command"] = ["nc", "-ll", "-p", "7", "-e", "cat"]
+    workload.apply(user.cluster, [pod])
+    user.run("kubectl expose pod echo --name=waiting --type=LoadBalancer --port=7")
+
+
 def expose_cluster_dns(user: User) -> None:
     """Starts name servers on the first and the last node, which also serve `PUBLIC_DNS`."""
     user.run("kubectl cordon node-2")
@@ -415,11 +432,26 @@ def fail_over_cluster_dns(user: User) -> None:
 
 
 def check_pool_rules(user: User) -> None:
-    """All pools are ready, and an ordinary Service gets no address from them."""
+    """All pools are ready, and the Service `waiting` is the only problem."""
     user.run("kubectl wait --for=condition=Ready weavepools --all --timeout=4m")
-    user.run("kubectl expose pod echo --name=plain --type=LoadBalancer --port=7")
-    user.repeat("kubectl events --for service/plain --types=Warning | grep Warning")
-    assert "<pending>" in user.run("kubectl get service plain; kubectl delete service plain")
+    kinds = f"{WEAVEIPAM} check --all -o jsonpath='{{[*].kind}}' | tr ' ' '\\n' | sort -u"
+    user.repeat(f'test "$({kinds})" = service-pending')
+    assert "<pending>" in user.run("kubectl get service waiting")
+
+
+def edit_pools(user: User) -> None:
+    """An edit of each pool takes effect, so the waiting Service gets an address."""
+
+    def has(pool: str, setting: str) -> bool:
+        (found,) = (each for each in observe.ask(user.nodes[0], "/v1/pools") if each["name"] == pool)
+        return setting in found["definition"]
+
+    for name, (setting, change) in EDITS.items():
+        assert has(name, setting)
+        user.run(f"kubectl patch weavepool {name} --type=merge -p '{json.dumps({'spec': change})}'")
+        wait_until(partial(has, name, setting), accept=operator.not_, timeout_s=120, pause_s=1)
+    user.repeat("kubectl get service waiting | grep -F 192.0.2.205")
+    user.repeat(f"{WEAVEIPAM} check --all")
 
 
 @needs_coredns
@@ -427,14 +459,13 @@ def test_a_connection_outlasts_an_upgrade_and_a_rollback(user_with_dns: User) ->
     """
     A `layer2` address keeps its node and its connection, also while nodes of both releases are drained.
 
-    Names are resolved throughout, and after a failover.
+    Names are resolved throughout, and after a failover. A Service that no pool may serve waits throughout,
+    until the pools are edited after a second upgrade.
     """
     user = user_with_dns
-    upgrade, rollback = sections()["Upgrade"]
-    addresses = [f"192.0.2.{number}" for number in range(200, 204)]
-    pod = workload.idle_pod("echo", "node-2")
-    pod["metadata"]["labels"] = {"app": "echo"}
-    pod["spec"]["containers"][0]["command"] = ["nc", "-ll", "-p", "7", "-e", "cat"]
+    commands, rollback = sections()["Upgrade"]
+    upgrade = f"{commands.splitlines()[0]} --set image.repository=registry.example.org/weaveipam"
+    addresses = [f"192.0.2.{number}" for number in range(200, 205)]
     connections: list[socket.socket] = []
     stack = contextlib.ExitStack()
 
@@ -458,13 +489,13 @@ def test_a_connection_outlasts_an_upgrade_and_a_rollback(user_with_dns: User) ->
         check_names(user)
 
     install_previous_with_pools(user)
-    workload.apply(user.cluster, [pod])
+    start_echo_server(user)
     workload.start(user.cluster, WORKLOAD_PODS)
     expose_cluster_dns(user)
 
     with stack:
         add_connection()
-        user.run(f"{upgrade.splitlines()[0]} --set image.repository=registry.example.org/weaveipam")
+        user.run(upgrade)
         pause_rollout(user)
         add_connection()
         check_connections()
@@ -475,17 +506,19 @@ def test_a_connection_outlasts_an_upgrade_and_a_rollback(user_with_dns: User) ->
         set_update_strategy(user, "RollingUpdate")
         user.run(ROLLOUT)
         assert 3 == count_upgraded(user)
-        check_pool_rules(user)
         add_connection()
         check_connections()
         fail_over_cluster_dns(user)
-        user.repeat(f"{WEAVEIPAM} check --all")
+        check_pool_rules(user)
         check_connections()
 
-        user.run(rollback)
-        assert 0 == count_upgraded(user)
-        add_connection()
-        user.repeat(f"{WEAVEIPAM} check --all")
+        for command, upgraded in ((rollback, 0), (f"{upgrade}; {ROLLOUT}", 3)):
+            user.run(command)
+            assert upgraded == count_upgraded(user)
+            add_connection()
+            check_pool_rules(user)
+            check_connections()
+        edit_pools(user)
         check_connections()
     assert [] == checks.wait_healthy(user.cluster, WORKLOAD_PODS)
     assert [] == checks.wait_no_leaks(user.cluster)

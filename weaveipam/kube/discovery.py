@@ -50,6 +50,8 @@ SLICES = (
     Kind("endpointslices", "discovery.k8s.io", "v1"),
     Kind("endpointslices", "discovery.k8s.io", "v1beta1"),  # Kubernetes 1.20
 )
+SERVICE_NAME = "kubernetes.io/service-name"
+"""The label that links an EndpointSlice to its Service, also for kube-proxy."""
 
 
 class Agent(NamedTuple):
@@ -144,7 +146,7 @@ class Discovery:
         } - {""}
 
     async def _list_slices(self) -> list[Object]:
-        labels = f"kubernetes.io/service-name={SERVICE}"
+        labels = f"{SERVICE_NAME}={SERVICE}"
         try:
             return (await self._client.listing(SLICES[0], self._namespace, labels=labels)).items
         except NotFoundError:

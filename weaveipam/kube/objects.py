@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -14,6 +14,9 @@ DEFINITIONS = Kind("customresourcedefinitions", "apiextensions.k8s.io")
 MESSAGE_CHARACTERS_MAX = 32_768
 """The length to which the message of a condition is truncated, which is the API server's limit."""
 _IDENTITY = ("namespace", "name", "uid", "resourceVersion", "creationTimestamp", "deletionTimestamp")
+
+VALUES_MAX = 100
+"""The most values in one label selector, which keeps the URL below 8 kB."""
 
 
 class Condition(NamedTuple):
@@ -167,3 +170,15 @@ def difference(before: Mapping[str, Any], after: Mapping[str, Any]) -> dict[str,
         elif value != old or key not in before:
             change[key] = value
     return change
+
+
+def selector_for(key: str, values: Iterable[str]) -> str:
+    """Returns the label selector for up to `VALUES_MAX` values of a label."""
+    return f"{key} in ({','.join(sorted(values))})"
+
+
+def selectors_for(key: str, values: Iterable[str]) -> list[str]:
+    """Returns label selectors that together match any number of values of a label."""
+    distinct = sorted(set(values))
+    starts = range(0, len(distinct), VALUES_MAX)
+    return [selector_for(key, distinct[start : start + VALUES_MAX]) for start in starts]

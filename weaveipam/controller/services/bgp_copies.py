@@ -18,10 +18,10 @@ from weaveipam.controller.services.service import NOT_ANNOUNCED
 from weaveipam.controller.shared_kinds import ALL_NODES
 from weaveipam.kube import frr
 from weaveipam.kube.client import NODES, Client, ConflictError, Kind, NotFoundError, Object
-from weaveipam.kube.discovery import SLICES, node_of
+from weaveipam.kube.discovery import SERVICE_NAME, SLICES, node_of
 from weaveipam.kube.informer import Informer, Key, key_of
 from weaveipam.kube.node import is_network_unavailable
-from weaveipam.kube.objects import condition_of, difference, patch_unchanged
+from weaveipam.kube.objects import condition_of, difference, patch_unchanged, selectors_for
 from weaveipam.kube.service_status import announced_by, is_announced
 from weaveipam.kube.workqueue import DONE, Result
 
@@ -31,9 +31,6 @@ PRUNE_S = 3.0
 """Seconds between two looks at the copies and their endpoints, while a ready Node's daemon is down."""
 PAUSE_FACTOR = 4.0
 """The minimum pause after such a look, as a multiple of its duration."""
-VALUES_MAX = 100
-"""The most values in one label selector, which keeps the URL below 8 kB."""
-_SERVICE_NAME = "kubernetes.io/service-name"
 _NOT_IN_COPY = "the daemon is down on its nodes, and none of them is ready and still has the route"
 
 
@@ -112,8 +109,8 @@ class UnattendedCopies:
         """Returns the nodes with a serving endpoint, for each of the Services that has an EndpointSlice."""
         endpoints: dict[Key, set[str]] = {}
         names = (service["metadata"]["name"] for service in services)
-        for item in await self._list(SLICES[0], None, _SERVICE_NAME, names):
-            key = item["metadata"]["namespace"], item["metadata"]["labels"][_SERVICE_NAME]
+        for item in await self._list(SLICES[0], None, SERVICE_NAME, names):
+            key = item["metadata"]["namespace"], item["metadata"]["labels"][SERVICE_NAME]
             serving = filter(_is_serving, item.get("endpoints") or ())
             endpoints.setdefault(key, set()).update(map(node_of, serving))
         return endpoints
@@ -121,9 +118,7 @@ class UnattendedCopies:
     async def _list(self, kind: Kind, namespace: str | None, key: str, values: Iterable[str]) -> list[Object]:
         """Lists the objects whose label `key` has one of these values."""
         items: list[Object] = []
-        distinct = sorted(set(values))
-        for start in range(0, len(distinct), VALUES_MAX):
-            labels = f"{key} in ({','.join(distinct[start : start + VALUES_MAX])})"
+        for labels in selectors_for(key, values):
             items += (await self._client.listing(kind, namespace, labels=labels)).items
         return items
 

@@ -21,7 +21,6 @@ from weaveipam.daemon.kubernetes.services.cache import (
     ServiceCache,
     read_service,
 )
-from weaveipam.daemon.kubernetes.services.endpoints import NAMES_MAX
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.permissions import BINDING
 from weaveipam.daemon.kubernetes.services.permissions import BINDINGS as CLUSTER_BINDINGS
@@ -29,7 +28,7 @@ from weaveipam.daemon.kubernetes.services.snapshot import Snapshot, SnapshotWrit
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, Client, Kind, Object
 from weaveipam.kube.discovery import SLICES
-from weaveipam.kube.objects import Condition, with_conditions
+from weaveipam.kube.objects import VALUES_MAX, Condition, with_conditions
 from weaveipam.kube.service_status import RECORD, SERVICES, SETTINGS, Announced, Announcers, text_of
 
 RIGHTS = Path(__file__).parents[4] / "deploy" / "services" / "node-rights.yaml"
@@ -182,7 +181,7 @@ async def test_the_condition_decides(any_kubeconfig: Path) -> None:
 @pytest.mark.slow
 async def test_replaced_watches_leave_no_gap(own_api_server: ApiServer) -> None:
     """Every snapshot has the endpoints of an existing Service, while others are added and after a restart."""
-    count = NAMES_MAX + 5
+    count = VALUES_MAX + 5
 
     def nodes_in(services: Mirror) -> list[str]:
         snapshot = services.snapshot() or Snapshot(())

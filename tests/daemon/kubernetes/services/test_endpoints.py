@@ -6,14 +6,14 @@ import asyncio
 from collections.abc import Callable
 
 from weaveipam.daemon.kubernetes.services.endpoints import (
-    NAMES_MAX,
     RECENT_MAX,
-    SERVICE_NAME,
     EndpointCache,
     reduce_slice,
 )
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.kube.client import Object
+from weaveipam.kube.discovery import SERVICE_NAME
+from weaveipam.kube.objects import VALUES_MAX
 from weaveipam.kube.watch import Changes
 from weaveipam.system.tasks import in_background
 
@@ -44,7 +44,7 @@ def slice_of(name: str) -> Object:
 
 async def test_a_new_service_lists_few_slices() -> None:
     """Services that arrive one by one cause short lists, keep their endpoints, and are each in one watch."""
-    names = [f"web-{number}" for number in range(NAMES_MAX + 3 * RECENT_MAX)]
+    names = [f"web-{number}" for number in range(VALUES_MAX + 3 * RECENT_MAX)]
     sizes, watches, changed = [], [], asyncio.Event()
 
     async def watch(selector: str, _version: str, note: Callable[[Changes], None]) -> None:

@@ -8,9 +8,10 @@ from collections.abc import Callable
 
 import pytest
 
-from weaveipam.daemon.kubernetes.services.endpoints import SERVICE_NAME, EndpointCache, reduce_slice
+from weaveipam.daemon.kubernetes.services.endpoints import EndpointCache, reduce_slice
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.rollouts import OVERLAP_S, Rollouts
+from weaveipam.kube.discovery import SERVICE_NAME
 from weaveipam.kube.service_status import Announced
 from weaveipam.kube.watch import Changes
 from weaveipam.system.tasks import in_background

@@ -19,7 +19,7 @@ from ipaddress import ip_address, ip_network
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-from weaveipam.daemon.kubernetes.services.endpoints import SERVICE_NAME, EndpointCache, reduce_slice
+from weaveipam.daemon.kubernetes.services.endpoints import EndpointCache, reduce_slice
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.permissions import Permission, ServicePermissions
 from weaveipam.errors import ConfigError
@@ -34,7 +34,7 @@ from weaveipam.kube.client import (
     NotFoundError,
     Object,
 )
-from weaveipam.kube.discovery import SLICES
+from weaveipam.kube.discovery import SERVICE_NAME, SLICES
 from weaveipam.kube.objects import only_identity
 from weaveipam.kube.service_status import (
     LOAD_BALANCERS,

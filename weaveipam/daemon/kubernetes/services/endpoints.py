@@ -18,14 +18,10 @@ from typing import TypeAlias
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.rollouts import OVERLAP_S, Rollouts
 from weaveipam.kube.client import ANY_VERSION, Client, Object
-from weaveipam.kube.discovery import SLICES, node_of
-from weaveipam.kube.objects import only_identity
+from weaveipam.kube.discovery import SERVICE_NAME, SLICES, node_of
+from weaveipam.kube.objects import VALUES_MAX, only_identity, selector_for, selectors_for
 from weaveipam.kube.watch import Changes
 
-SERVICE_NAME = "kubernetes.io/service-name"
-"""The label that links an EndpointSlice to its Service, also for kube-proxy."""
-NAMES_MAX = 100
-"""The maximum number of Service names in one watch, which keeps the URL below 8 kB."""
 RECENT_MAX = 10
 """
 The maximum number of names in the watch that new Services join first.
@@ -159,11 +155,11 @@ class EndpointCache:
             return
         rest = sorted(recent - missing) + sorted(missing)
         while rest:
-            batch = next((batch for batch in self._batches if len(batch.names & wanted) < NAMES_MAX), None)
+            batch = next((batch for batch in self._batches if len(batch.names & wanted) < VALUES_MAX), None)
             if batch is None:
                 self._batches.append(batch := _Batch())
             current_names = batch.names & wanted
-            room = NAMES_MAX - len(current_names)
+            room = VALUES_MAX - len(current_names)
             await self._replace_watch(group, batch, current_names.union(rest[:room]))
             rest = rest[room:]
         self._close(self._recent)
@@ -176,7 +172,7 @@ class EndpointCache:
         # The list must not be older than anything that is already known about these names.
         version, listed = max(batch.version, self._recent.version, key=int), asyncio.Event()
         note = partial(self._apply_changes, batch, names, listed)
-        batch.task = group.create_task(self._watch(_selector(names), version, note))
+        batch.task = group.create_task(self._watch(selector_for(SERVICE_NAME, names), version, note))
         await listed.wait()
 
     def _apply_changes(
@@ -224,17 +220,11 @@ class EndpointCache:
 
 async def list_endpoints(client: Client, services: Sequence[AnnouncedService]) -> list[AnnouncedService]:
     """Returns the Services with their current endpoints, without watching them. Raises ApiError."""
-    names = sorted({_short_name(service.name) for service in services})
     slices: dict[str, list[Object]] = {}
-    for start in range(0, len(names), NAMES_MAX):
-        labels = _selector(names[start : start + NAMES_MAX])
+    for labels in selectors_for(SERVICE_NAME, (_short_name(service.name) for service in services)):
         for part in (await client.listing(SLICES[0], labels=labels, keep=reduce_slice)).items:
             slices.setdefault(part["service"], []).append(part)
     return [_with_endpoints(service, slices.get(service.name, ())) for service in services]
-
-
-def _selector(names: Iterable[str]) -> str:
-    return f"{SERVICE_NAME} in ({','.join(sorted(names))})"
 
 
 def _with_endpoints(service: AnnouncedService, parts: Collection[Object]) -> AnnouncedService:

@@ -185,6 +185,13 @@ def test_a_range_that_covers_its_pool_is_explained_by_the_full_pool() -> None:
     assert () == full("p", within=(Range(0, 4),)).findings
 
 
+def test_a_request_for_one_address_is_not_told_to_be_smaller() -> None:
+    """If no address could ever match, the message names the settings that cause it."""
+    detail = full("p", within=(Range(8, 12),)).detail
+
+    assert detail.startswith("range 0.0.0.8/30 has no address for automatic allocation, because all are ")
+
+
 def test_the_full_range_or_pool_is_named() -> None:
     """The message names the full range if one was requested, and otherwise some of the full pools."""
     assert full("p").detail == (

@@ -90,6 +90,12 @@ def _describe_unreachable(owner: Peer, reachable: Collection[Peer]) -> str:
 def _why_exhausted(local: LocalState, query: AddressQuery, waiting: WaitingClient, why: str) -> str:
     """Explains a shortage. `why` says why addresses that may be free are out of reach, or is empty."""
     largest = _largest_block(query.matching(local.pools))
+    if query.size == 1 and not largest:
+        return (
+            f"{_subject(query)} {_verb(query, 'has', 'have')} no address for automatic allocation, because "
+            "all are reserved, pre-allocated, excluded or beyond the pool's limit. Request a specific "
+            "address, or add a range."
+        )
     if largest < query.size:
         return (
             f"{_subject(query)} {_verb(query, 'has', 'have')} no block of {query.size} addresses: the "

@@ -39,7 +39,7 @@ pytestmark = [
 ]
 PAGE = (Path(__file__).parents[2] / "docs" / "kubernetes" / "pools.md").read_text()
 (RECIPE,) = re.findall(r"external firewall\n.*?```yaml\n(.*?)```", PAGE, re.DOTALL)
-RANGE, NODE, SERVER = ip_network("10.60.0.0/24"), "172.30.0.1", ("172.30.0.100", 8080)
+RANGE, NODE, SERVER = ip_network("10.247.0.0/24"), "172.30.0.1", ("172.30.0.100", 8080)
 
 
 class Site:
@@ -111,7 +111,7 @@ def test_the_range_identifies_the_namespace(site: Site) -> None:
     address, netns = site.start_pod("default", "theirs", {})
     assert wait_until(partial(source_of, netns)) == NODE
     for number, request in enumerate(
-        ({"weaveipam.io/pools": "partners"}, {"weaveipam.io/addresses": "10.60.0.99"})
+        ({"weaveipam.io/pools": "partners"}, {"weaveipam.io/addresses": "10.247.0.99"})
     ):
         with pytest.raises(PluginError, match="restricted"):
             site.start_pod("default", f"intruder-{number}", request)

@@ -347,11 +347,11 @@ async def check_restricted_pool(rig: Rig) -> None:
         await async_wait_until(read, accept=lambda service: text in json.dumps(service["status"]))
 
     await rig.admin.create(NAMESPACES, {"metadata": {"name": "shop"}})
-    await create_service(rig, TENANT, {"weaveipam.io/addresses": "192.0.2.200"}, loadBalancerClass="other")
+    await create_service(rig, TENANT, {"weaveipam.io/addresses": "192.0.2.240"}, loadBalancerClass="other")
     await apply_example(rig, 0)
-    await wait_for("shop", {}, '"ip": "192.0.2.200"')
+    await wait_for("shop", {}, '"ip": "192.0.2.240"')
     await wait_for(TENANT, {"weaveipam.io/pools": "shop"}, '"reason": "PoolRestricted"')
-    await wait_for(TENANT, {"weaveipam.io/addresses": "192.0.2.205"}, '"reason": "PoolRestricted"')
+    await wait_for(TENANT, {"weaveipam.io/addresses": "192.0.2.245"}, '"reason": "PoolRestricted"')
 
 
 async def check_admission_policy(rig: Rig) -> None:

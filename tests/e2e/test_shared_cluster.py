@@ -1,9 +1,9 @@
 """
 The page "Share a cluster between teams", against a real daemon, API server and controller.
 
-Each cell of its table becomes several trials. A trial has its own two addresses, and a rule that guards one
-or both. Its clients try to get them, and must get exactly those that the table allows. The trials of a column
-run together, step by step.
+Each pair of a rule and a kind of client in its tables becomes several trials. A trial has its own two
+addresses, and a rule that guards one or both. Its clients try to get them, and must get exactly those that
+the tables allow. The trials of a kind of client run together, step by step.
 """
 
 from __future__ import annotations
@@ -45,25 +45,35 @@ from weaveipam.kube.service_status import SERVICES
 pytestmark = [pytest.mark.slow, pytest.mark.root]
 
 PAGE = (Path(__file__).parents[2] / "docs" / "shared-cluster.md").read_text()
-_HEADER, _, *_ROWS = (
-    [cell.strip() for cell in line.strip("|").split("|")] for line in PAGE.splitlines() if line[:1] == "|"
+_RULE_ROWS, _CLIENT_ROWS = (
+    [[cell.strip() for cell in line.strip("|").split("|")] for line in table.splitlines()[2:]]
+    for table in re.findall(r"(?:^\|.*\n)+", re.sub(r"\[(.*?)\]\(.*?\)", r"\1", PAGE), re.MULTILINE)
 )
-TABLE = {row[0]: dict(zip(_HEADER, row, strict=True)) for row in _ROWS}
-COLUMNS = _HEADER[2:]
+REJECTED: dict[str, list[str]] = {
+    rule: styles.split(", ") for rules, styles in _RULE_ROWS for rule in rules.split(", ")
+}
+"""The styles of request that each rule rejects."""
+EXEMPTIONS = {
+    re.sub(r"\w+ \((\w+)\)", r"\1", client): (rules, reason)
+    for clients, rules, reason in _CLIENT_ROWS
+    for client in clients.split(", ")
+}
+"""The rules that do not apply to each kind of client, and the reason. A kind's key is its abbreviation."""
+UNLESS_FOR_POD = " unless the request specifies a pod"
 
 NO_RULE, GATEWAY, RESERVATION = "no rule", "`gateway`", "WeaveReservation"
 SELECTORS, RESTRICTED = "selectors", "selectors with `restricted`"
 DEFAULT_GATEWAY = "the default gateway of a pod pool that reserves the whole range"
-OWN_RANGE_COLUMNS = ("Service group", "Machine claim")
-"""The clients that ignore `reserve` if it has their whole range, according to the table's first note."""
-ONLY_WARNS = "no ²"
+OWN_RANGE_CLIENTS = ("Service group", "Machine claim")
+"""The clients that ignore `reserve` if it has their whole range, according to the text below the tables."""
+ONLY_WARNS = "the warning event `PoolRestricted`"
 RULES: dict[str, Callable[[str], Object]] = {
     NO_RULE: lambda _: {},
     "`exclude`": lambda address: {"exclude": [address]},
     GATEWAY: lambda address: {"gateway": address},
     "`limit`": lambda _: {"limit": 1},
     "`disabled`": lambda _: {"disabled": True},
-    "`preallocate`, for other names": lambda address: {"preallocate": {"shop/db": [address]}},
+    "`preallocate` for other names": lambda address: {"preallocate": {"shop/db": [address]}},
     "`reserve`": lambda address: {"reserve": [address]},
     RESERVATION: lambda _: {},
     "`manual`": lambda _: {"manual": True},
@@ -71,7 +81,7 @@ RULES: dict[str, Callable[[str], Object]] = {
     RESTRICTED: lambda _: {"restricted": True},
 }
 """The settings of a WeavePool with which each rule guards an address. `Trial.selectors` adds to them."""
-ADDRESS_RULES = ("`exclude`", GATEWAY, "`preallocate`, for other names", "`reserve`", RESERVATION)
+ADDRESS_RULES = ("`exclude`", GATEWAY, "`preallocate` for other names", "`reserve`", RESERVATION)
 """The rules that can guard any single address. `limit` guards the higher one, and the others guard both."""
 
 OTHER_NAMESPACE, OTHER_LABELS, THE_CLIENT = "another namespace", "other labels", "the client"
@@ -131,29 +141,38 @@ class Trial:
         return f"{rule}: {style} get {sorted(found)} instead of {sorted(self.expected)} if {self.order}"
 
 
-def rejected_styles(rule: str, column: str, *, is_for_pod: bool) -> list[str]:
+def exempt_rules(client_kind: str, *, is_for_pod: bool) -> set[str]:
+    """Returns the rules that do not apply to a kind of client, according to the table."""
+    text = EXEMPTIONS[client_kind][0]
+    if text == "none" or (is_for_pod and text.endswith(UNLESS_FOR_POD)):
+        return set()
+    listed = {*text.removeprefix("all except ").removesuffix(UNLESS_FOR_POD).split(", ")}
+    assert listed <= REJECTED.keys()
+    return REJECTED.keys() - listed if text.startswith("all except ") else listed
+
+
+def rejected_styles(rule: str, client_kind: str, *, is_for_pod: bool) -> list[str]:
     """Returns the styles of request that a rule rejects, according to the table."""
     if rule == NO_RULE:
         return []
-    verdict = TABLE[rule][column].rstrip(" ¹²³⁴")
-    if {"applies": True, "for pods": is_for_pod, "no": False}[verdict]:
-        styles = TABLE[rule]["Rejects"].split(", ")
-        assert {*styles} & {*CLIENTS[column].styles}, f"{rule} has nothing to reject"
+    if rule not in exempt_rules(client_kind, is_for_pod=is_for_pod):
+        styles = REJECTED[rule]
+        assert {*styles} & {*CLIENTS[client_kind].styles}, f"{rule} has nothing to reject"
         return styles
-    return rejected_styles(SELECTORS, column, is_for_pod=is_for_pod) if rule == RESTRICTED else []
+    return rejected_styles(SELECTORS, client_kind, is_for_pod=is_for_pod) if rule == RESTRICTED else []
 
 
-def plan_trials(column: str) -> list[Trial]:
-    """Returns the trials of a column. Those without a rule show that the clients can be served at all."""
-    kind, trials = CLIENTS[column], list[Trial]()
+def plan_trials(client_kind: str) -> list[Trial]:
+    """Returns the trials of a kind of client. Those without a rule show that it can be served at all."""
+    kind, trials = CLIENTS[client_kind], list[Trial]()
     lots = (Lot(f"lot-{number}", f"10.100.{number}") for number in count())
-    for rule in (NO_RULE, *TABLE):
+    for rule in (NO_RULE, *REJECTED):
         orders = [RULE_FIRST, WIDENED if kind.can_widen else CREATED]
         if rule == RESERVATION and kind.can_widen:  # the only rule that is not part of the new pool
             orders.append(CREATED)
-        depends_on_pod = rule in TABLE and TABLE[rule][column].startswith("for pods")
+        depends_on_pod = EXEMPTIONS[client_kind][0] == rule + UNLESS_FOR_POD
         for is_for_pod in (False, True) if depends_on_pod else (False,):
-            rejected = rejected_styles(rule, column, is_for_pod=is_for_pod)
+            rejected = rejected_styles(rule, client_kind, is_for_pod=is_for_pod)
             for order, style in ((order, style) for order in orders for style in kind.styles):
                 # A client that does not skip a guarded address is stuck only if that address comes first.
                 lot = next(lots)._replace(guards_first=order == RULE_FIRST and rule in ADDRESS_RULES)
@@ -165,7 +184,7 @@ def plan_trials(column: str) -> list[Trial]:
     for style in kind.styles:
         requests = plan_requests(next(lots), style, is_for_pod=True)
         trials.append(Trial(RESTRICTED, RULE_FIRST, is_served=True, requests=requests, selected=THE_CLIENT))
-    if column in OWN_RANGE_COLUMNS:  # the daemon rejects other gateways itself, but not this one
+    if client_kind in OWN_RANGE_CLIENTS:  # the daemon rejects other gateways itself, but not this one
         requests = plan_requests(next(lots)._replace(guards_first=True), AUTOMATIC, is_for_pod=False)
         trials.append(Trial(DEFAULT_GATEWAY, RULE_FIRST, is_served=False, requests=requests))
     return trials
@@ -177,7 +196,7 @@ def plan_requests(lot: Lot, style: str, *, is_for_pod: bool) -> tuple[Request, .
     return tuple(Request(f"{lot.name}-{it}", lot, style, is_for_pod) for it in clients)
 
 
-class Column:
+class Trials:
     """The steps of the trials for one kind of client."""
 
     def __init__(self, clients: ClientKind) -> None:
@@ -263,7 +282,7 @@ class Column:
 
 @pytest.fixture
 def cluster(own_api_server: ApiServer, tmp_path_factory: pytest.TempPathFactory) -> Iterator[PodCluster]:
-    """One node with a new daemon, because the pools of other columns would only slow it down."""
+    """One node with a new daemon, because the pools of other tests would only slow it down."""
     directory = tmp_path_factory.mktemp("shared")
     config = directory / "config.toml"
     config.write_text("wait_for_api_server = true\n")  # or a busy machine would hide a pod's annotations
@@ -276,15 +295,21 @@ def cluster(own_api_server: ApiServer, tmp_path_factory: pytest.TempPathFactory)
         yield started
 
 
-@pytest.mark.parametrize("column", COLUMNS)
-async def test_each_cell_of_the_table_is_true(cluster: PodCluster, column: str) -> None:
+def test_the_tables_are_complete() -> None:
+    """The page lists every rule and every kind of client that has trials."""
+    assert RULES.keys() == {NO_RULE, *REJECTED}
+    assert CLIENTS.keys() == EXEMPTIONS.keys()
+
+
+@pytest.mark.parametrize("client_kind", CLIENTS)
+async def test_each_cell_of_the_table_is_true(cluster: PodCluster, client_kind: str) -> None:
     """Clients get exactly the addresses that the table allows, whether they or the rule came first."""
-    trials = plan_trials(column)
-    async with CLIENTS[column].running(cluster) as clients:
-        assigned = await Column(clients).run(trials)
+    trials = plan_trials(client_kind)
+    async with CLIENTS[client_kind].running(cluster) as clients:
+        assigned = await Trials(clients).run(trials)
         wrong = [problem for trial in trials if (problem := trial.problem(assigned))]
         assert not wrong, "\n".join(wrong)
-        if TABLE[RESTRICTED][column] == ONLY_WARNS:
+        if ONLY_WARNS in EXEMPTIONS[client_kind][1]:
             excluded = {it.lot.name for it in trials if it.rule == RESTRICTED and it.selected != THE_CLIENT}
             await check_warnings(clients.rig, excluded)
         if isinstance(clients, Attachments):
@@ -308,7 +333,7 @@ async def check_gateways(clients: Attachments, trials: Sequence[Trial]) -> None:
 
 
 async def check_warnings(rig: Rig, lots: set[str]) -> None:
-    """Clients of these lots, and of no others, get the warning that the table's note names."""
+    """Clients of these lots, and of no others, get the warning that the table names."""
 
     async def warned_lots() -> set[str]:
         events = await rig.admin.listing(EVENTS, TENANT, fields="type=Warning,reason=PoolRestricted")

@@ -423,7 +423,7 @@ CLIENTS: dict[str, type[ClientKind]] = {
     "Docker": Containers,
     "HTTP": HttpCalls,
 }
-"""The kinds of client, by their column in the table of docs/shared-cluster.md."""
+"""The kinds of client, by their name in the table of docs/shared-cluster.md."""
 
 
 def _annotations(request: Request) -> Object:

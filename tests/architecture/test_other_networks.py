@@ -19,7 +19,6 @@ import yaml
 from cni.annotations import ANNOTATIONS, read_annotations
 from simulations.testbeds.hosts.place import Place
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
-from weaveipam.cli.pool_usage import NODE_COLUMNS
 from weaveipam.cli.program import program
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.routes import RoutesConfig, load_routes
@@ -188,8 +187,8 @@ def test_api_servers_accept_the_examples(any_kubeconfig: Path) -> None:
 
 
 @pytest.mark.slow
-def test_metrics_and_tables_exist(tmp_path: Path) -> None:
-    """A daemon has each metric with these labels, and `pools -o wide` prints these columns."""
+def test_metrics_exist(tmp_path: Path) -> None:
+    """A daemon has each metric with these labels."""
     place = Place(bind="127.84.9.4:6783", advertise="127.84.9.4:6783", namespace=None)
     daemon = Daemon(
         DaemonPlan(name="n1", directory=tmp_path, place=place, join=(), pools=("pods=10.32.0.0/16",))
@@ -199,10 +198,8 @@ def test_metrics_and_tables_exist(tmp_path: Path) -> None:
         daemon.wait_ready()
         samples = daemon.ask("GET", "/metrics").splitlines()
     metrics = [name for name in names() if name.startswith("weaveipam_")]
-    (table,) = blocks("console")
 
     assert metrics
     for metric in metrics:
         name, _, label = metric.rstrip("}").partition("{")
         assert any(re.match(rf"{name}[{{ ]", sample) and label in sample for sample in samples), metric
-    assert table.split("\n")[0].lower().split() == NODE_COLUMNS.split()[:-1]

@@ -93,7 +93,7 @@ spec: {{ranges: [10.61.0.0/16], manual: true, masquerade: false}}
 EDITS = {
     "lan": ("manual", {"manual": False, "ranges": ["192.0.2.200-192.0.2.205"]}),
     "system": ("fast_failover", {"fastFailover": False}),
-    "routed": ("masquerade", {"masquerade": True}),
+    "routed": ("masquerade", {"masquerade": None}),
     "fast": ("manual", {"manual": False}),
 }
 """For each pool, a setting in the daemons' definition, and the edit that restores its default."""

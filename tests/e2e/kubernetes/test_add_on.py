@@ -18,7 +18,7 @@ from simulations.testbeds.kubernetes import disruption_check, observe, probes, w
 from simulations.testbeds.kubernetes.node import Node
 from simulations.testbeds.kubernetes.node_namespaces import in_network
 from simulations.testbeds.waiting import wait_until
-from support.add_on import NAD_CRD, configure_pod_network, nad
+from support.add_on import NAD_CRD, configure_pod_network, nad, network_state
 from support.chart import needs_helm
 from support.kubernetes_page import WEAVEIPAM, User, nodes_are_clean, sections, shell, user_of_new_cluster
 from weaveipam.config.cluster_facts import EXCLUDED
@@ -62,17 +62,6 @@ def start_pod_network(user: User, node: Node) -> None:
     pod["spec"]["containers"][0]["command"] = ["sh", "-c", "echo hello > index.html; exec httpd -f"]
     workload.apply(user.cluster, [pod])
     user.run(f"kubectl wait --for=condition=Ready pod/{node.name} --timeout=4m")
-
-
-def network_state(node: Node) -> set[str]:
-    """One line for each CNI file, route, rule, address, device and sysctl, except kube-proxy's."""
-    script = """
-        find /etc/cni/net.d /opt/cni/bin -type f -printf '%p %i %s %T@\\n'
-        ip route; ip rule; ip -4 -brief address; ls /sys/class/net
-        iptables-save | grep ^-A | grep -v KUBE-
-        cd /proc/sys/net; grep . ipv?/conf/*/forwarding ipv4/conf/*/rp_filter ipv6/conf/*/accept_ra
-    """
-    return set(shell(node, script).splitlines())
 
 
 def call_macvlan(user: User, node: Node, command: str) -> Any:

@@ -19,6 +19,7 @@ from support import add_on
 from support.add_on import nad
 from support.chart import ROOT, needs_helm
 from support.kubernetes_page import User, sections, shell, user_of_new_cluster
+from support.multus_pods import NETWORKS, create_pods, ping, running
 from support.supplied import supplied
 
 pytestmark = [
@@ -32,7 +33,6 @@ pytestmark = [
 
 GUIDE = ROOT / "docs" / "multus.md"
 STEPS = sections(GUIDE, ROOT / "docs" / "migration" / "whereabouts.md")
-NETWORKS, STATUS = "k8s.v1.cni.cncf.io/networks", "k8s.v1.cni.cncf.io/network-status"
 CHECK = "kubectl weaveipam check --all"
 SLOW_S = 300.0
 """Extra time for what happens on a schedule: garbage collection, and whereabouts' reconciler."""
@@ -88,38 +88,11 @@ def allocated(user: User) -> set[str]:
     return {address for node in user.nodes for address in observe.pod_allocations(node)}
 
 
-def running(user: User) -> dict[str, list[str]]:
-    """The secondary addresses that Multus reports for each Ready pod, except those of `churn`."""
-    return {
-        pod["metadata"]["name"]: [
-            address
-            for network in json.loads(pod["metadata"]["annotations"][STATUS])[1:]
-            for address in network["ips"]
-        ]
-        for pod in observe.objects(user.cluster, "pods", "--selector=!job-name")
-        if pod["metadata"]["namespace"] == "default" and observe.is_true(pod, "Ready")
-    }
-
-
-def create_pods(user: User, networks: str, *names: str) -> None:
-    """Creates idle pods on alternating nodes, without waiting for them."""
-    pods = [workload.idle_pod(name, f"node-{index % 2 + 1}") for index, name in enumerate(names)]
-    for pod in pods:
-        pod["metadata"]["annotations"] = {NETWORKS: networks}
-        pod["spec"]["terminationGracePeriodSeconds"] = 1  # so that `kubectl delete` waits for DEL
-    workload.apply(user.cluster, pods)
-
-
 def wait_for_pods(user: User, *names: str) -> list[str]:
     """Watches for duplicate IPs until these pods are Ready, and returns their secondary addresses."""
     wait_until(lambda: in_use(user) and running(user).keys() >= set(names), timeout_s=TIMEOUT_S + SLOW_S)
     pods = running(user)
     return [address for name in names for address in pods[name]]
-
-
-def ping(user: User, pod: str, addresses: list[str]) -> None:
-    """Checks that a pod reaches these addresses."""
-    user.run("\n".join(f"kubectl exec {pod} -- ping -c1 -W5 {address}" for address in addresses))
 
 
 def assert_no_leak(user: User) -> None:

@@ -56,6 +56,17 @@ def configure_pod_network(user: User, node: Node) -> None:
     user.run(f"kubectl wait --for=condition=Ready node/{node.name} --timeout=4m")
 
 
+def network_state(node: Node) -> set[str]:
+    """One line for each CNI file, route, rule, address, device and sysctl, except kube-proxy's."""
+    script = """
+        find /etc/cni/net.d /opt/cni/bin -type f -printf '%p %i %s %T@\\n'
+        ip route; ip rule; ip -4 -brief address; ls /sys/class/net
+        iptables-save | grep ^-A | grep -v KUBE-
+        cd /proc/sys/net; grep . ipv?/conf/*/forwarding ipv4/conf/*/rp_filter ipv6/conf/*/accept_ra
+    """
+    return set(shell(node, script).splitlines())
+
+
 def crd(group: str, version: str, kind: str, plural: str, scope: str = "Namespaced") -> dict[str, Any]:
     """A CRD that accepts any fields."""
     schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}

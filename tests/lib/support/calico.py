@@ -1,9 +1,10 @@
-"""The real Calico as the old pod network of a live migration or an import."""
+"""The real Calico as the pod network before a live migration, an import or an add-on install."""
 
 from __future__ import annotations
 
 import json
 from pathlib import Path
+from string import Template
 
 from simulations.testbeds.kubernetes.programs import program
 from support.kubernetes_page import User
@@ -19,7 +20,7 @@ _PLUGIN = {
     "policy": {"type": "k8s"},
     "kubernetes": {"kubeconfig": "/etc/cni/net.d/calico-kubeconfig"},
 }
-_CONFLIST = json.dumps({"name": "k8s-pod-network", "cniVersion": "0.3.1", "plugins": [_PLUGIN]})
+_NETWORK = {"name": "k8s-pod-network", "cniVersion": "0.3.1"}
 _MANIFEST = f"""
 apiVersion: v1
 kind: ServiceAccount
@@ -59,7 +60,7 @@ spec:
               calico-node -startup
               calico-node -allocate-tunnel-addrs -allocate-tunnel-addrs-run-once
               for name in calico calico-ipam; do cp -n /usr/local/bin/calico /host/opt/cni/bin/$name; done
-              echo '{_CONFLIST}' > /host/etc/cni/net.d/10-calico.conflist
+              echo '$CONFIG' > /host/etc/cni/net.d/$FILE
               calico-node -monitor-addresses &
               while true; do calico-node -felix || sleep 1; done  # Felix exits to apply new settings
           env:
@@ -75,7 +76,7 @@ spec:
             - {{name: WAIT_FOR_DATASTORE, value: "true"}}
             - {{name: NODENAME, valueFrom: {{fieldRef: {{fieldPath: spec.nodeName}}}}}}
             - {{name: IP, value: autodetect}}
-            - {{name: IP_AUTODETECTION_METHOD, value: kubernetes-internal-ip}}
+            - {{name: IP_AUTODETECTION_METHOD, value: $METHOD}}
             - {{name: CALICO_NETWORKING_BACKEND, value: vxlan}}
             - {{name: CALICO_IPV4POOL_CIDR, value: {OLD_RANGE}}}
             - {{name: CALICO_IPV4POOL_VXLAN, value: CrossSubnet}}
@@ -104,7 +105,14 @@ class Calico(OldNetwork):
     enforces_policies = True
     masquerades_as_node = True
 
-    def __init__(self) -> None:
+    def __init__(self, autodetection: str = "kubernetes-internal-ip", *, behind_multus: bool = False) -> None:
+        config: dict[str, object] = {**_NETWORK, "plugins": [_PLUGIN]}
+        if behind_multus:
+            # Multus 4.3.0 omits a conflist's kubeconfig from DEL, so Calico would leak addresses and veths.
+            self.conflist, config = "10-calico.conf", {**_NETWORK, **_PLUGIN}
+        self._manifest = Template(_MANIFEST).safe_substitute(
+            METHOD=autodetection, FILE=self.conflist, CONFIG=json.dumps(config)
+        )
         self._crds = supplied("calico/crd")
         self._binaries = [supplied("calico/calico-node"), supplied("calico/calico")]
         self._binaries += [packaged("conntrack"), packaged("ipset"), Path(program("cp")), Path(program("ip"))]
@@ -117,7 +125,7 @@ class Calico(OldNetwork):
 
     def start(self, user: User) -> None:
         """Creates the DaemonSet, and waits until Felix is ready."""
-        user.run(f"kubectl -n kube-system apply -f - <<'END'\n{_MANIFEST}END")
+        user.run(f"kubectl -n kube-system apply -f - <<'END'\n{self._manifest}END")
         user.run("kubectl -n kube-system rollout status daemonset/calico-node --timeout=5m")
 
     def uninstall(self, user: User) -> None:

@@ -161,6 +161,7 @@ The parts are not always measured together, so compare absolute times only betwe
             rows=_rows(
                 "BGP beside MetalLB",
                 *("A new Service, until all its routes", "A moved endpoint, until only its new route"),
+                *("Failed connections in a rollout", "Failed connections in a drain"),
                 *("500 Services at once", "500 Services at once, writes of FRRConfigurations"),
             ),
         ),

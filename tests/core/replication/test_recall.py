@@ -6,6 +6,7 @@ import pytest
 
 from support.cluster import Cluster, MakeCluster, MakePool, messages, pool
 from weaveipam.core.protocol.effects import TakeNewIdentity
+from weaveipam.core.protocol.messages.anti_entropy import Ownership, RingShare
 from weaveipam.core.protocol.messages.names import NameReply, NameRequest
 from weaveipam.core.protocol.messages.transfer import Grant, SpaceRequest
 from weaveipam.core.protocol.messages.voting import Prepare
@@ -280,6 +281,36 @@ def test_a_removed_node_does_not_bring_back_a_key_that_was_released_at_its_heir(
     three.start("c")
     three.run(15)
 
+    assert held(three, "abc") == {}
+
+
+@pytest.mark.slow
+def test_an_outdated_ring_does_not_make_another_nodes_key_ours(three: Cluster) -> None:
+    """A reinstalled node ignores a key whose address its removed identity had transferred to another node."""
+    (address,) = give(three, "c", "old")
+    free(three, "c", "old")
+    three.crash("b")
+    want = Want(family=address.family, within=(address.range,))
+    three.allocate("a", "vm", Allocate("vm", wants=(want,), durable=True))
+    three.run(2)
+    three.lose_disk("c")
+    three.run(10)
+    three.answer("a", RemovePeers(("b", "c"), survivors=("a",)))
+    three.run(20)
+    # c gets its ring from b, which has missed the transfer.
+    three.crash("a")
+    three.start("b")
+    three.start("c")
+    three.run(10)
+    three.lose(Ownership, RingShare)
+    three.start("a")
+    three.run(60)
+    assert "records-recalled" in three.events("c")
+    assert held(three, "c") == {}
+
+    three.lose()
+    free(three, "a", "vm")
+    three.run(10)
     assert held(three, "abc") == {}
 
 

@@ -133,7 +133,8 @@ class Comparison:
         """
         local, me = self._local, self._local.me
         holder = local.holder_at(record.ring, record.address.start)
-        is_earlier = local.is_earlier(holder)
+        # A ring that still names a removed identity is outdated, so the record may be any node's.
+        is_earlier = local.is_earlier(holder) and holder not in self._config.removed_peers
         is_on_disk = is_same(local.allocations.at(record.ring, record.address.start), replica)
         # This daemon is the holder if an heir has already returned the address for the key on the disk.
         is_own = is_on_disk if holder == me else is_earlier or record.origin == me.name

@@ -59,12 +59,32 @@ def _obey(directory: Path) -> None:
 
 def _fail(kind: str) -> None:
     """Raises an exception in one task of a kind, as soon as there is one that waits."""
-    # A task that awaits another task gets the exceptions of that one.
-    for waiter in (task._fut_waiter for task in list[Any](asyncio.all_tasks()) if _kind_of(task) == kind):
+    error = KeyError(f"{PLANTED} in {kind}")
+    for task in (task for task in list[Any](asyncio.all_tasks()) if _kind_of(task) == kind):
+        # An exception inside the group's own wait would orphan its tasks, which would then look restarted.
+        if group := _awaited_group(task):
+            group.create_task(_raise(error))
+            return
+        # A task that awaits another task gets the exceptions of that one.
+        waiter = task._fut_waiter
         if waiter is not None and not waiter.done() and not isinstance(waiter, asyncio.Task):
-            waiter.set_exception(KeyError(f"{PLANTED} in {kind}"))
+            waiter.set_exception(error)
             return
     asyncio.get_running_loop().call_later(0.05, _fail, kind)
+
+
+def _awaited_group(task: asyncio.Task[Any]) -> Any:
+    """Returns the task group at whose end a task waits, or None."""
+    coroutine: Any = task.get_coro()
+    while frame := getattr(coroutine, "cr_frame", None):
+        if frame.f_code is asyncio.TaskGroup.__aexit__.__code__:
+            return frame.f_locals["self"]
+        coroutine = coroutine.cr_await
+    return None
+
+
+async def _raise(error: Exception) -> None:
+    raise error
 
 
 def _write_listing(directory: Path, kinds: list[str]) -> None:

@@ -126,7 +126,7 @@ class _PendingRequest:
 class Machine:
     """A simulated host. Its daemon runs from `start` until `kill`, `stop`, `lose_power` or a disk failure."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0915 - it only declares the attributes
         self,
         name: str,
         settings: NodeSettings,
@@ -179,6 +179,8 @@ class Machine:
         Incremented on every start, exit and new identity, which invalidates the events scheduled before.
         """
         self._packets = Inbox(clock=self.clock.read)
+        self._leftover_effects: list[Effect] = []
+        """What the node did in response to `show`, apart from its reply. The next batch performs it."""
         # The queued request IDs, each with True for a new request or False for a cancellation.
         self._requests: deque[tuple[int, bool]] = deque()
         self._pending: dict[int, _PendingRequest] = {}
@@ -350,6 +352,7 @@ class Machine:
         self._armed_at = math.inf
         self._packets = Inbox(clock=self.clock.read)
         self._requests.clear()
+        self._leftover_effects.clear()
         if self._port is not None:
             self._port.abort()
         pending, self._pending = self._pending, {}
@@ -375,14 +378,15 @@ class Machine:
             self._process_inputs()
 
     def show(self, request: Request) -> Response:
-        """Serves a read-only request without affecting the run. The daemon must be `idle`."""
+        """Serves a read-only request immediately, without tracing it. The daemon must be `idle`."""
         assert self.node is not None
         effects = self.node.request(0, request, self._local_now)
         if not effects and self._is_adopting:
             self.node.cancel(0, self._local_now)
             return Refusal(Reason.NOT_READY, "the daemon is adopting allocations")
-        (reply,) = effects
-        assert isinstance(reply, Reply)
+        (reply,) = (it for it in effects if isinstance(it, Reply) and it.request_id == 0)
+        # A sole elector can have a decision left over, which any input completes.
+        self._leftover_effects += (it for it in effects if it is not reply)
         return reply.response
 
     def deliver(self, packet: bytes, source: Endpoint) -> None:
@@ -396,7 +400,7 @@ class Machine:
         """Processes batches until there are no more inputs or the daemon is busy."""
         while self.node is not None and not self._busy and not self.paused:
             now = max(self._local_now, self.clock.read())
-            if not (self._wake_at <= now or self._packets or self._requests):
+            if not (self._wake_at <= now or self._packets or self._requests or self._leftover_effects):
                 break
             self._local_now = now
             self._execute_batch(self._submit_batch(now))
@@ -411,7 +415,7 @@ class Machine:
         """
         node = self.node
         assert node is not None
-        effects: list[Effect] = []
+        effects, self._leftover_effects = self._leftover_effects, []
         for _ in range(min(len(self._requests), 1 if self.stepwise else REQUESTS_MAX)):
             self.processor.take_request()
             effects += self._submit_request(node, now)

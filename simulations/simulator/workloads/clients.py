@@ -53,6 +53,8 @@ The base-2 logarithm of the largest block size that clients request. The smalles
 """
 TRANSFERRED = "handed"
 """The tag of a client whose allocation appears to have been transferred to another daemon."""
+FOLLOWED = "followed"
+"""The tag of a client that has moved to another daemon. Its allocation returns if the transfer is undone."""
 RETRY_S = 0.5
 """Seconds until a runtime retries a failed request."""
 NAMES_COUNT = 5
@@ -131,7 +133,7 @@ class Client:
     allocated_at: float = 0.0
     """The virtual time of its latest successful allocation or renewal."""
     tags: set[str] = field(default_factory=set)
-    """The client's flags. The only one in use is `TRANSFERRED`."""
+    """The client's flags. They are `TRANSFERRED` and `FOLLOWED`."""
 
 
 class Clients:
@@ -149,6 +151,8 @@ class Clients:
         """The names of the machines that get no new clients."""
         self.other_keys: list[str] = []
         """The keys that belong to other kinds of clients, which garbage collection must keep."""
+        self._abandoned: set[str] = set()
+        """The keys of the clients that have followed a transfer, and then ended without a release."""
         self._rng = rng
         self._behaviour = ClientBehaviour()
         self._machine_names: tuple[str, ...] = ()
@@ -242,7 +246,7 @@ class Clients:
 
         An allocation is *inherited* if another daemon took it over when its own daemon was removed. Releasing
         it cannot hide a bug, because the `records` checker reports a release that finds a key which its
-        client had already released.
+        client had already released. The keys of clients that followed a transfer and ended are released too.
         """
         self.follow()
         before = self.counters["inherited-released"]
@@ -253,7 +257,8 @@ class Clients:
             for allocation in listing.allocations:
                 client = self.active.get(allocation.key)
                 is_used = allocation.cluster_wide or (client is not None and client.machine is machine)
-                if KEPT_FROM_LABEL in dict(allocation.labels) and not is_used and machine.running:
+                is_left = KEPT_FROM_LABEL in dict(allocation.labels) or allocation.key in self._abandoned
+                if is_left and not is_used and machine.running:
                     self.counters["inherited-released"] += 1
                     release = Release(allocation.key, network=allocation.network)
                     self.world.ask(machine, release, lambda _response: None)
@@ -374,6 +379,8 @@ class Clients:
             if not transferred and (permanently or not client.durable):
                 client.leaving = True
                 del self.active[client.key]
+                if FOLLOWED in client.tags:
+                    self._abandoned.add(client.key)
 
     def collect_after_boot(self, machine: Machine) -> None:
         """Garbage-collects the allocations of vanished pods once a rebooted host's daemon is running."""
@@ -571,6 +578,6 @@ class Clients:
                 self.counters["followed"] += 1
                 self.world.report_move(client.machine, client.key, machine)
                 client.machine, client.identity = machine, machine.identity
-                client.tags.discard(TRANSFERRED)
+                client.tags = client.tags - {TRANSFERRED} | {FOLLOWED}
                 return True
         return client.identity is None or not transferred

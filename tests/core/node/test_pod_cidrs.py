@@ -10,7 +10,9 @@ from ring.address import Family, format_address, format_range, parse_cidr
 from support.cluster import Cluster, MakeCluster
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.requests import Reason, Refusal
-from weaveipam.core.protocol.requests.allocation import Allocate
+from weaveipam.core.protocol.requests.allocation import Allocate, GetAllocations, Release, Released
+from weaveipam.core.protocol.requests.conflicts import Conflicts, GetConflicts
+from weaveipam.core.protocol.requests.membership import RemovePeers
 from weaveipam.core.protocol.requests.pools import ChangePool, PoolChanged
 from weaveipam.core.protocol.requests.settings import SetPodCidrs
 from weaveipam.core.protocol.values import Pool
@@ -110,3 +112,30 @@ def test_a_pool_follows_the_pod_cidrs_later(cluster: MakeCluster) -> None:
     assert {"a": "10.244.3.0/24", "b": "10.244.2.0/24"} == blocks(made, "b")
     assert old == made.allocate("a", "old").addresses[0].range
     assert new.start >> 8 == parse_cidr("10.244.3.0/24")[1].start >> 8
+
+
+@pytest.mark.slow
+def test_a_returned_node_releases_a_key_in_its_heirs_block(cluster: MakeCluster) -> None:
+    """The heir cannot return a key in its own block, so the key is released there first, and then here."""
+    made = formed(cluster, "abc", POOL)
+    assign(made, "c", "10.244.1.0/24")
+    made.allocate("c", "vm", Allocate("vm", durable=True))
+    made.run(5)
+    made.crash("c")
+    made.run(8)
+    made.answer("a", RemovePeers(("c",)))
+    made.run(10)
+    (heir,) = (name for name in "ab" if made.answer(name, GetAllocations()).allocations)
+    assign(made, heir, "10.244.1.0/24")
+    made.run(10)
+    made.start("c")
+    made.run(10)
+
+    assert f"{heir} has inherited key vm" in made.answer("c", Release("vm")).detail
+    assert isinstance(made.answer(heir, Release("vm")), Released)
+    made.run(20)
+    assert isinstance(made.answer("c", Release("vm")), Released)
+    made.run(20)
+    for name in "abc":
+        assert not made.answer(name, GetAllocations()).allocations
+        assert Conflicts((), (), ()) == made.answer(name, GetConflicts())

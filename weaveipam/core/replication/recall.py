@@ -165,7 +165,7 @@ class Recall:
             return []
         return sorted(self._state.electors - {*self._phase.fetch.responses})
 
-    def delay_release(self, request: Release, is_lost: Callable[[Allocation], bool]) -> str | None:
+    def delay_release(self, request: Release, has_no_copy: Callable[[Allocation], bool]) -> str | None:
         """
         Schedules the fetch if a release needs it, and returns why the release must be retried, or None.
 
@@ -174,8 +174,7 @@ class Recall:
 
         Args:
             request: The release request.
-            is_lost: Returns whether the owner of a foreign allocation's address has allocated it to another
-                key.
+            has_no_copy: Returns whether the owner of a foreign allocation's address is known to lack the key.
         """
         local, key = self._local, request.key
         if key is not None:
@@ -196,10 +195,10 @@ class Recall:
         if self._may_be_outdated(allocation):
             self.schedule()
             return self.why_waiting()
-        return self._why_held_elsewhere(allocation, is_lost)
+        return self._why_held_elsewhere(allocation, has_no_copy)
 
     def _why_held_elsewhere(
-        self, allocation: Allocation, is_lost: Callable[[Allocation], bool]
+        self, allocation: Allocation, has_no_copy: Callable[[Allocation], bool]
     ) -> str | None:
         """Explains why another member could bring a released foreign allocation back, or returns None."""
         local = self._local
@@ -209,7 +208,7 @@ class Recall:
         holder = local.holder_at(ring, address.start)
         if local.is_earlier(holder):
             return _WHY_LISTED if self._is_listed((ring, address)) else None
-        if holder is None or holder == local.me or is_lost(allocation):
+        if holder is None or holder == local.me or has_no_copy(allocation):
             return None
         return f"{holder.name} has inherited key {allocation.key}. Release it there, or wait for that daemon."
 

@@ -62,6 +62,12 @@ class Confirmation:
         responses |= {self._remainder_verdict(allocation, address, loans) for address in allocation.addresses}
         return max(responses)
 
+    def has_no_copy(self, allocation: Allocation) -> bool:
+        """Returns whether the owners of a foreign allocation's addresses are known to lack a copy of it."""
+        loans = self._local.foreign.loans_of(allocation, self._local.rings)
+        is_confirmed = bool(loans) and all(self._reclaimer.has_no_copy(loan, owner) for loan, owner in loans)
+        return is_confirmed or self.of(allocation) is Verdict.LOST
+
     def ask(self, now: float) -> None:
         """Queries the owners immediately, because a client is waiting for their verdict."""
         self._reclaimer.ask_soon(now)

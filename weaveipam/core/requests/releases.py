@@ -16,7 +16,7 @@ from weaveipam.core.protocol.values import Allocation, RingId
 from weaveipam.core.replication.name_claims import NameClaims
 from weaveipam.core.replication.recall import Recall
 from weaveipam.core.requests import shared_allocations
-from weaveipam.core.requests.confirmation import Confirmation, Verdict
+from weaveipam.core.requests.confirmation import Confirmation
 from weaveipam.core.requests.explain import format_allocation
 from weaveipam.core.requests.replies import Replies
 from weaveipam.core.state.local_state import LocalState
@@ -51,7 +51,7 @@ class Releases:
             for waiting in self._waiting.of_key(request.network, request.key):
                 refusal = Refusal(Reason.CONFLICT, "the key was released while the request was waiting")
                 steps += self._replies.refuse(waiting, refusal)
-        if (why := self._recall.delay_release(request, self._is_lost)) is not None:
+        if (why := self._recall.delay_release(request, self._confirmation.has_no_copy)) is not None:
             return [*steps, Reply(request_id, Refusal(Reason.NOT_READY, why))]
         existing = None
         if request.key is not None:
@@ -82,9 +82,6 @@ class Releases:
         return is_awaited or any(
             allocation.name and allocation.name_place == name for allocation in local.grants.allocations()
         )
-
-    def _is_lost(self, allocation: Allocation) -> bool:
-        return self._confirmation.of(allocation) is Verdict.LOST
 
     def _why_elsewhere(self, ring: RingId, address: int) -> str:
         """Describes which other node uses or owns an address. Returns "" if no other node does."""

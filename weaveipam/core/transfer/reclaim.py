@@ -18,7 +18,9 @@ There are three special cases:
 - If the key had a sticky name that was released in the meantime, the key keeps its addresses without the
   name.
 - The owner may have *inherited* a copy of the key's durable allocation when the user was removed. Unless a
-  client has used that copy, the owner deletes it, because the clients still talk to the user.
+  client has used that copy, the owner deletes it, because the clients still talk to the user. A copy in the
+  owner's own `per_node` block stays until it is released there. The owner then refuses with `NONE_FREE`,
+  which tells the user that it may release its key too.
 - If one of the owner's keys has the same addresses, two pods have a duplicate IP. Both daemons list it
   (`conflicts`) until one of the keys is released. Only the containers of one virtual machine may share
   addresses. Their sticky name is transferred as a whole once no container on the owner's node uses it
@@ -78,6 +80,8 @@ class Reclaimer:
         """
         The key that has each address at its owner, or "" if the owner has reserved it for the local key.
         """
+        self._without_copy: set[_ForeignAddress] = set()
+        """The addresses whose owner has no allocation for them, but will not grant them either."""
         self._retry = Retry(local.settings.repeat_s, local.settings.loan_s / 4)
         self._review_at = -math.inf
         """The earliest time at which to scan all foreign allocations again."""
@@ -116,6 +120,10 @@ class Reclaimer:
         """Returns whether the owner has confirmed that it will allocate the address to no conflicting key."""
         return (loan, owner) in self._keys_at_owner and not self.conflicting_key(loan, owner)
 
+    def has_no_copy(self, loan: Loan, owner: Peer) -> bool:
+        """Returns whether the owner is known to have no allocation that could bring the key back."""
+        return (loan, owner) in self._without_copy
+
     def may_use(self, loan: Loan, owner: Peer) -> bool:
         """Returns whether the owner has reported the address under the same key, or one that may share it."""
         key = self._keys_at_owner.get((loan, owner), "")
@@ -142,6 +150,7 @@ class Reclaimer:
         self._keys_at_owner = {
             foreign: self._keys_at_owner[foreign] for foreign in loans if foreign in self._keys_at_owner
         }
+        self._without_copy.intersection_update(loans)
         if loans:
             self._retry.again(now)
         else:
@@ -201,6 +210,8 @@ class Reclaimer:
         # because an old disk was restored. The local copy is obsolete.
         if allocation is not None and is_copy:
             return self._local.release_allocations([allocation], now, Ending.TRANSFERRED)
+        if refusal.reason is RefusalReason.NONE_FREE:
+            self._without_copy.add(foreign)
         return self._record_response(foreign, key)
 
     def _record_response(self, foreign: _ForeignAddress, key: str) -> list[Step]:
@@ -256,8 +267,14 @@ class Reclaimer:
         steps = self._reserve(
             Lent(loan, header.sender, request.request), allocation, now + self._local.settings.loan_s
         )
-        reason = RefusalReason.NOT_READY if allocation is None else RefusalReason.TAKEN
+        reason = self._why_only_lent(loan, ready=ready) if allocation is None else RefusalReason.TAKEN
         return [*steps, *refuse(header, request, reason, allocation)]
+
+    def _why_only_lent(self, loan: Loan, *, ready: bool) -> RefusalReason:
+        """Returns why an unused address is not granted. In a `per_node` pool, waiting would not help."""
+        if ready and self._is_per_node(loan) and self._local.has_received(loan.ring, loan.range):
+            return RefusalReason.NONE_FREE
+        return RefusalReason.NOT_READY
 
     def _hand_back(self, allocation: Allocation, user: Peer, request: int, now: float) -> list[Step]:
         """Deletes an inherited allocation, and grants its addresses to the daemon that has the original."""
@@ -290,9 +307,11 @@ class Reclaimer:
 
         It never may in a `per_node` pool, because such pools transfer only whole blocks.
         """
+        return not self._is_per_node(loan) and self._can_transfer(loan.ring, loan.range)
+
+    def _is_per_node(self, loan: Loan) -> bool:
         pool_entry = self._local.pools.range_at(loan.ring, loan.range.start)
-        is_per_node = pool_entry is not None and pool_entry[0] in self._local.pools.per_node_pools
-        return not is_per_node and self._can_transfer(loan.ring, loan.range)
+        return pool_entry is not None and pool_entry[0] in self._local.pools.per_node_pools
 
     def _can_transfer(self, ring: RingId, addresses: Range) -> bool:
         """

@@ -260,7 +260,9 @@ async def test_services_pools_and_nodes(world: World) -> None:
     await world.add_service("excluded", addresses="172.30.0.205")
     await world.describe("service", "excluded", shows="Reason: Pool lan never allocates 172.30.0.205.")
     assert "excluded" not in await world.describe("pool", "public")
-    assert f"- {TENANT}/excluded - pending" in await world.describe("pool", "lan")
+    text = await world.describe("pool", "lan")
+    assert f"- {TENANT}/excluded - pending" in text
+    assert text.endswith("pool lan never allocates 172.30.0.205. Ask for another address.")
     assert "It is the address of the node node-1" in await world.describe("172.30.0.1")
 
     await check_shared_addresses(world, tcp, udp)

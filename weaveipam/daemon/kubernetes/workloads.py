@@ -76,10 +76,7 @@ class WorkloadReader:
         service = Workload(waiting_s=age_s(item), reason="The controller has not assigned an address yet.")
         for finding in services.findings(await read_controller(self._client), [problem], namespace):
             reason = finding.summary.removeprefix(f"Service {name} has no address: ")
-            fix = finding.advice or ""
-            if reason != finding.summary and ". " in reason:  # the controller's own remedy is more specific
-                reason, fix = re.split(r"(?<=\.) ", reason, maxsplit=1)
-            return service._replace(reason=reason[0].upper() + reason[1:], fix=fix)
+            return service._replace(reason=reason[0].upper() + reason[1:], fix=finding.advice or "")
         return service
 
     async def read_pod(self, name: str) -> Workload | None:

@@ -750,20 +750,40 @@ def test_a_rejected_pod_gets_the_remedy_for_its_error(message: str, advice: str)
 
 
 @pytest.mark.parametrize(
+    ("reason", "cause", "remedy"),
+    [
+        ("NoPool", NO_POOL_SERVES, "Create a WeavePool with `services: layer2`. To see why it waits: look"),
+        ("NoPool", "the daemons have no pool lna so far", "Did you mean lan? To list the pools: look"),
+        ("NoPool", "the daemons have no pool x. Run `reboot` so far", "To list the pools: look"),
+        ("AddressNotInPool", "pool lan never allocates 192.0.2.5", "Ask for another address"),
+        ("Exhausted", "pool lan has no free IPv4 address", "Add a range, or delete a Service"),
+    ],
+)
+def test_a_pending_service_gets_only_the_remedy_of_its_message(reason: str, cause: str, remedy: str) -> None:
+    """The controller's remedy is the advice, and text from the Service's annotations is not."""
+    pending = [services.Pending("n/web", 1, True, reason, f"{cause}. {remedy}")]
+
+    (found,) = services.findings(ControllerState(has_leader=True), pending, NAMESPACE)
+
+    assert (found.summary, found.advice) == (f"Service n/web has no address: {cause}.", f"{remedy}.")
+
+
+@pytest.mark.parametrize(
     ("reason", "message", "advice"),
     [
         ("NoPool", f"{NO_POOL_SERVES}, and there is no group default", "Create a WeavePool"),
-        ("NoPool", "the daemons have no pool lna so far", "Create the pool that the Service requests"),
         ("AddressInUse", "Service a/b has 192.0.2.5", "Request another address."),
-        ("PoolDisabled", "pool lan is disabled", "Enable the pool."),
+        ("AddressInUse", "192.0.2.5 is used by x. Run `reboot`", "Request another address."),
+        ("ManagerRefused", "the manager says: No. Go away", "Repair the address manager"),
     ],
 )
-def test_a_pending_service_gets_the_remedy_for_its_reason(reason: str, message: str, advice: str) -> None:
+def test_a_message_without_a_remedy_gets_one_for_its_reason(reason: str, message: str, advice: str) -> None:
     """The advice says what to change, instead of listing the Service, its pool and its group."""
     pending = [services.Pending("n/web", 1, True, reason, message)]
 
     (found,) = services.findings(ControllerState(has_leader=True), pending, NAMESPACE)
 
+    assert message in found.summary
     assert str(found.advice).startswith(advice)
 
 

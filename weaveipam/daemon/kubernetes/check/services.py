@@ -49,25 +49,18 @@ _TRANSIENT = ("", "DaemonsNotReady")
 """The reasons with which a new Service briefly waits during a leader change or a rollout."""
 _WRITTEN_BY_OTHERS = (FOREIGN_STATUS, TWO_CONTROLLERS)
 """The reasons with which any addresses in the status come from another controller."""
+_QUOTING_OTHERS = (*_WRITTEN_BY_OTHERS, "Exhausted", "ManagerFailed", "ManagerRefused")
+"""The reasons whose messages can end with another program's text."""
 _CURES = {
     TWO_CONTROLLERS: "The addresses return within 5 minutes after the other controller has stopped",
     FOREIGN_STATUS: "Clear the status that another controller left, or leave the Service to that controller",
     "Exhausted": "Add a range, or delete a Service",
-    "NoPool": "Create the pool that the Service requests, unless its name is misspelled",
-    "NoGroup": "Create the group that the Service requests, unless its name is misspelled",
-    "PoolDisabled": "Enable the pool",
-    "PoolRestricted": "Request a pool that serves the Service",
-    "NamespaceDenied": "Request a group that serves the Service's namespace",
-    "AmbiguousGroup": "Set namespaceDefault in exactly one of the groups",
-    "WrongFamily": "Make spec.ipFamilies match the requested addresses and the pool's ranges",
-    "InvalidAddress": "Correct the address that the Service requests",
-    "AddressNotInPool": "Request an address of a pool for Services",
     "AddressInUse": "Request another address",
-    "PortConflict": "Use another port or sharing key",
     "DaemonsNotReady": "Wait until all daemons respond",
     "ManagerFailed": "Repair the address manager of the group",
     "ManagerRefused": "Repair the address manager of the group",
 }
+"""The remedies for those reasons, and for messages that do not end with their own."""
 _CREATE_POOL = "Create a WeavePool with `services: layer2`"
 _OTHER_CURE = "Correct the Service, or its pool or group"
 _DEGRADED_CURE = "The Service keeps its current addresses until you change it."
@@ -208,16 +201,29 @@ def _rejection_findings(services: Sequence[Pending]) -> Iterator[ClusterProblem]
         by_reason.setdefault((service.reason, service.message), []).append(service)
     groups = sorted(by_reason.values(), key=len, reverse=True)
     for group in groups[:REASONS_MAX]:
-        cure = _CURES.get(group[0].reason, _OTHER_CURE)
-        if group[0].message.startswith(NO_POOL_SERVES):
-            cure = _CREATE_POOL
-        message = group[0].message.removesuffix(f". {cure}")[:MESSAGE_CHARACTERS_MAX]
+        message, cure = (text[:MESSAGE_CHARACTERS_MAX] for text in _cause_and_cure(group[0]))
         causes = tuple(Reference(POOL_FULL, pool) for pool in exhausted_pools(group[0].message))
         cause = f"{_describe_pending(group)}: {message}"
         yield ClusterProblem(PENDING, cause, services=_names(group), causes=causes).with_advice(f"{cure}.")
     if rest := sorted(service for group in groups[REASONS_MAX:] for service in group):
         cure = "See the reasons: `kubectl get events -A --field-selector reason=AllocationFailed`."
         yield ClusterProblem(PENDING, f"{_describe_pending(rest)}.", services=_names(rest)).with_advice(cure)
+
+
+def _cause_and_cure(service: Pending) -> tuple[str, str]:
+    """
+    Splits the controller's message into the cause and one remedy, which is usually its last sentence.
+
+    Earlier sentences can quote the Service's annotations, so they never become advice.
+    """
+    if service.message.startswith(NO_POOL_SERVES):
+        cause, found, rest = service.message.rpartition(f". {_CREATE_POOL}")
+        return (cause, _CREATE_POOL + rest) if found else (service.message, _CREATE_POOL)
+    cause, found, cure = service.message.rpartition(". ")
+    if found and service.reason not in _QUOTING_OTHERS and "`" not in cure:
+        return cause, cure.removesuffix(".")
+    cure = _CURES.get(service.reason, _OTHER_CURE)
+    return service.message.removesuffix(f". {cure}"), cure
 
 
 def _names(services: Sequence[Pending]) -> tuple[str, ...]:

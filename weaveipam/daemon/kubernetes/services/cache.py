@@ -51,7 +51,7 @@ from weaveipam.kube.watch import MAX_BACKOFF_S, Changes, follow
 LENGTH_MIN = 8
 """The minimum prefix length of an address on an interface, as in PureLB."""
 
-_ADVICE = "apply deploy/services to announce the addresses of Services"
+_ADVICE = "To announce addresses, set the Helm value services.enabled or apply deploy/services"
 _API_SERVER = f"{SERVICE_NAME}=kubernetes"
 _CILIUM_LABELS = frozenset({"cilium.io/ingress", "io.cilium.gateway/owning-gateway"})
 """The labels of Cilium's Ingress and Gateway Services, which every node serves without an endpoint."""
@@ -177,7 +177,7 @@ class ServiceCache:
             self._watches = None
             self._disable()
         if self._services is None:
-            self.last_error, self.is_forbidden = f"{_ADVICE}: this daemon may not watch them", True
+            self.last_error, self.is_forbidden = f"this daemon may not watch Services. {_ADVICE}", True
             self._changed()
 
     def _note_failed_review(self, error: ApiError | ConfigError) -> None:
@@ -228,8 +228,8 @@ class ServiceCache:
                 raise _UnsupportedError
             is_denial = isinstance(error, ForbiddenError)
             if not is_listed:
-                advice = f"{_ADVICE}: " if is_denial else ""
-                self.last_error, self.is_forbidden = f"{advice}{error}", is_denial
+                advice = f". {_ADVICE}" if is_denial else ""
+                self.last_error, self.is_forbidden = f"{error}{advice}", is_denial
             self.interruptions[failed] = str(error)
             self._changed()
             if is_denial and failed not in self._denials:

@@ -327,6 +327,41 @@ def test_a_macvlan_pod_is_answered(segments: Segments, node: Node, client: str, 
     assert {"eth0"} == {action.device for action in node.actions if isinstance(action, Announce)}
 
 
+@in_process
+def test_the_parent_responds_even_if_its_macvlan_hears_a_request_first(node: Node, client: str) -> None:
+    """The kernel can reorder the copies of a broadcast, which two unicast frames imitate."""
+    shim, parent, sender = "02:00:00:00:00:07", hardware_of(node.namespace), hardware_of(client)
+    ip(node.namespace, f"link add shim link eth0 address {shim} up type macvlan mode bridge")
+    ip(node.namespace, "address add 198.18.0.1/32 dev shim")
+    node.reconcile(layer2(V4))
+    (pid,) = map(int, subprocess.check_output(["ip", "netns", "pids", node.namespace]).split())
+
+    def packed(hardware: str) -> bytes:
+        return bytes.fromhex(hardware.replace(":", ""))
+
+    def ask() -> list[bytes]:
+        with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(ARP)) as link:
+            link.settimeout(PATIENCE_S)
+            os.kill(pid, signal.SIGSTOP)
+            for receiver, source in (
+                (shim, "172.30.0.100"),
+                (parent, "172.30.0.100"),
+                (shim, "172.30.0.101"),
+            ):
+                fields = packed(sender), ip_address(source).packed, bytes(6), ip_address(V4).packed
+                request = ARP_PACKET.pack(ETHERNET, IP, 6, 4, REQUEST, *fields)
+                link.sendto(request, ("eth0", ARP, 0, 0, packed(receiver)))
+            os.kill(pid, signal.SIGCONT)
+            heard: dict[bytes, list[bytes]] = {}
+            while ip_address("172.30.0.101").packed not in heard:  # the last request is answered last
+                *_, hardware, source, _, target = ARP_PACKET.unpack_from(link.recv(100))
+                if source == ip_address(V4).packed:
+                    heard.setdefault(target, []).append(hardware)
+            return heard[ip_address("172.30.0.100").packed]
+
+    assert within(client, ask) == [packed(parent)]
+
+
 def test_the_rules_do_not_depend_on_the_addresses(node: Node) -> None:
     """Thousands of addresses change no rule, and do not make the firewall thread check its chains."""
     choices = [

@@ -286,7 +286,7 @@ class Announcer:
 
     def _hold(self, request: Hold) -> None:
         self._kernel.busy_with = Hold
-        self._actions.append(request)
+        self._actions.append(request._replace(macvlans=self.host.macvlans))
 
     def _reconsider(self, addresses: Collection[Address]) -> None:
         if addresses:

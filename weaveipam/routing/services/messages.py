@@ -91,6 +91,8 @@ class Hold(NamedTuple):
     is_repair: bool = False
     proxied: Collection[Address] = ()
     """The addresses that IPVS still serves after they have left their interface."""
+    macvlans: Mapping[str, str] = {}
+    """The parent of each link that is a macvlan."""
 
 
 class Held(NamedTuple):

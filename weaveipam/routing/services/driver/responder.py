@@ -12,7 +12,6 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from ipaddress import ip_address
 
-from weaveipam.core.protocol.node_profile import Link
 from weaveipam.routing.kernel.netlink import Netlink
 from weaveipam.routing.kernel.nft_netlink import generation
 from weaveipam.routing.kernel.nft_schema import INET, NETDEV
@@ -70,8 +69,8 @@ class Responder:
         try:
             if not self.places:
                 self._remove()
-            elif self._layout != self._plan(wanted, request.links) or not self._try_update(before, wanted):
-                self._install(self._plan(self.places, request.links), request.lease_s)
+            elif self._layout != self._plan(wanted, request) or not self._try_update(before, wanted):
+                self._install(self._plan(self.places, request), request.lease_s)
         except OSError as error:
             self._record(before)
             if not any(wanted.values()):
@@ -112,9 +111,9 @@ class Responder:
             key: [indices[it.device] for it in places if it.device in indices] for key, places in held.items()
         }
 
-    def _plan(self, added: Mapping[Address, Places], links: Mapping[int, Link]) -> Layout:
+    def _plan(self, added: Mapping[Address, Places], request: Hold) -> Layout:
         """Returns the layout for the current links, with the installed listeners and those for `added`."""
-        links = {index: link for index, link in links.items() if link.hardware}
+        links = {index: link for index, link in request.links.items() if link.hardware}
         keys = {(it.name, it.version) for it in (self._layout or _UNKNOWN).listeners}
         keys.update((place.device, address.version) for address, places in added.items() for place in places)
         listeners = frozenset(
@@ -122,12 +121,14 @@ class Responder:
             for name, version in keys
             if (index := self._indices.get(name, 0)) in links
         )
-        uplinks = {it.name for it in listeners} | {link.name for link in links.values() if link.is_default}
+        names = {it.name for it in listeners}
+        macvlans = frozenset(name for name in names if request.macvlans.get(name) in names)
+        uplinks = names | {link.name for link in links.values() if link.is_default}
         hosts: dict[int, Address] = {}
         for link in sorted(links.values(), key=lambda link: (link.state == "down", link.name not in uplinks)):
             for own in link.addresses:
                 hosts.setdefault(own.version, own.ip)
-        return Layout(listeners, frozenset(uplinks), tuple(hosts.values()))
+        return Layout(listeners, frozenset(uplinks), tuple(hosts.values()), macvlans)
 
     def _try_update(
         self, before: Mapping[Address, Places], after: Mapping[Address, Places], lease_s: float = 0

@@ -76,7 +76,8 @@ class ProcessPart:
             self.remove()
             self._start()
         self._names = {listener.device: listener.name for listener in layout.listeners}
-        self._send(devices, lease_s, hardware={it.name: it.hardware for it in layout.listeners})
+        hardware = {it.name: it.hardware for it in layout.listeners}
+        self._send(devices, lease_s, hardware=hardware, macvlans=sorted(layout.macvlans))
 
     def update(self, _before: Devices, after: Devices, lease_s: float) -> None:
         if after or lease_s:

@@ -15,6 +15,7 @@ import select
 import signal
 import socket
 import time
+from collections import deque
 from contextlib import suppress
 
 from weaveipam.routing.kernel import packets
@@ -22,8 +23,13 @@ from weaveipam.routing.kernel import packets
 _SO_RCVBUFFORCE, _BUFFER_BYTES = 33, 4 << 20
 """The buffer takes another node's probes for thousands of addresses."""
 _COPY_S, _RECENT_MAX = 0.5, 4096
+_MACVLAN_DELAY_S = 0.02
+"""Another CPU makes a macvlan's copy of a broadcast, so the copy can arrive before the original."""
 _HOP_LIMIT, _SOURCE, _CODE = 7, slice(8, 24), 41
 """Positions in the IPv6 packet of a solicitation."""
+
+_Origin = tuple[str, int, int, int, bytes]
+"""A packet's device, protocol, kind, hardware type and sender."""
 
 
 class _Responder:
@@ -31,6 +37,9 @@ class _Responder:
         self._devices: dict[str, list[str]] = {}
         """The devices that respond for each address, which is in hexadecimal."""
         self._hardware: dict[str, str] = {}
+        self._macvlans: list[str] = []
+        self._delayed: deque[tuple[float, socket.socket, bytes, _Origin]] = deque(maxlen=_RECENT_MAX)
+        """The requests to macvlans, with their time of arrival."""
         self._expires_at = 0.0
         self._recent: dict[tuple[bytes, bytes], tuple[str, float]] = {}
         """The device and the time of the latest response to each sender and request."""
@@ -39,7 +48,7 @@ class _Responder:
         """Applies a change. One with `hardware`, the MAC address of each device, replaces all addresses."""
         change = json.loads(line)
         if "hardware" in change:
-            self._hardware = change["hardware"]
+            self._hardware, self._macvlans = change["hardware"], change["macvlans"]
             self._devices = {}
         self._expires_at = change.get("expires_at", self._expires_at)
         self._devices |= change["devices"]
@@ -47,17 +56,33 @@ class _Responder:
             del self._devices[address]
 
     def serve(self, link: socket.socket) -> None:
-        """Reads one request, and responds if it is for one of our addresses."""
-        request, (device, protocol, kind, _, sender) = link.recvfrom(2048)
-        now = time.monotonic()
+        """Reads one request. A macvlan responds to it later, and only if its parent has not."""
+        request, origin = link.recvfrom(2048)
+        if origin[0] in self._macvlans:
+            self._delayed.append((time.monotonic(), link, request, origin))
+        else:
+            self._respond(time.monotonic(), link, request, origin)
+
+    def wait_s(self) -> float | None:
+        """Returns the seconds until `serve_delayed` is due, or None if no request is delayed."""
+        return max(0, self._delayed[0][0] + _MACVLAN_DELAY_S - time.monotonic()) if self._delayed else None
+
+    def serve_delayed(self) -> None:
+        """Serves the oldest request to a macvlan."""
+        self._respond(*self._delayed.popleft())
+
+    def _respond(self, arrived_at: float, link: socket.socket, request: bytes, origin: _Origin) -> None:
+        """Responds to a request if it is for one of our addresses."""
+        device, protocol, kind, _, sender = origin
+        is_expired = time.monotonic() >= self._expires_at
         # The frames of a VLAN that this host is not in count as being for another host.
-        if now >= self._expires_at or kind == socket.PACKET_OTHERHOST or device not in self._hardware:
+        if is_expired or kind == socket.PACKET_OTHERHOST or device not in self._hardware:
             return
         own = bytes.fromhex(self._hardware[device].replace(":", ""))
         build = _arp_reply if protocol == packets.ARP else _advertisement
         target, receiver, response = build(request, sender, own) or (b"", b"", b"")
         if device in self._devices.get(target.hex(), ()) and not self._is_copy(
-            (sender, request), device, now
+            (sender, request), device, arrived_at
         ):
             link.sendto(response, (device, protocol, 0, 0, receiver))
 
@@ -120,7 +145,10 @@ def _main() -> None:
     parent = socket.socket(fileno=0)
     line = b""
     while True:
-        for ready in select.select([parent, *links], [], [])[0]:
+        if not (readable := select.select([parent, *links], [], [], responder.wait_s())[0]):
+            with suppress(OSError):
+                responder.serve_delayed()
+        for ready in readable:
             if ready is not parent:
                 with suppress(OSError):  # the device is down, or its queue is full
                     responder.serve(ready)

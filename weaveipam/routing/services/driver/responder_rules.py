@@ -73,6 +73,8 @@ class Layout(NamedTuple):
     """The devices through which a packet for an address would return to the network."""
     hosts: tuple[Address, ...]
     """The addresses of this host that respond to pings, at most one of each IP version."""
+    macvlans: frozenset[str] = frozenset()
+    """The listeners that get a copy of the broadcasts of another listener, which is their parent."""
 
 
 def set_name(version: int, device: int = 0) -> str:

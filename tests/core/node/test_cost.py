@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-import time
+import sys
+import tracemalloc
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
+from typing import Any
 
 import pytest
 
@@ -141,26 +144,38 @@ def test_the_cost_of_an_allocation_is_constant(cluster: MakeCluster, steps: Step
     assert found[1] < LINEAR * found[0]
 
 
-@pytest.mark.slow
+def bytes_allocated(work: Callable[[], object]) -> int:
+    """The sum of the memory that each executed line has needed. It does not depend on the machine's load."""
+    total = before = 0
+
+    def note(*_event: object) -> Any:
+        nonlocal total, before
+        current, peak = tracemalloc.get_traced_memory()
+        total, before = total + peak - before, current
+        tracemalloc.reset_peak()
+        return note
+
+    tracer = sys.gettrace()
+    tracemalloc.start()
+    sys.settrace(note)
+    try:
+        work()
+    finally:
+        sys.settrace(tracer)
+        tracemalloc.stop()
+    return total
+
+
 @pytest.mark.usefixtures("no_collector")
 def test_only_neighbouring_ranges_are_compared() -> None:
     """
-    The overlap check compares only adjacent ranges.
+    The overlap check compares only adjacent ranges, and does not copy the remaining ones for each.
 
-    The test measures the best time of several rounds, because list copies do not count as calls.
+    The test measures memory, because list copies do not count as calls.
     """
-    # Both have as many ranges, and take turns. So a busy machine slows them alike.
-    small, large = [many(2_000) for _ in range(8)], [many(16_000)]
+    small, large = (bytes_allocated(partial(clashes, [many(count)])) for count in (500, 4_000))
 
-    def seconds(pools: list[Pool]) -> float:
-        since = time.process_time()
-        assert not any(clashes([pool]) for pool in pools)
-        return time.process_time() - since
-
-    turns = [(seconds(small), seconds(large)) for _ in range(7)]
-    small_s, large_s = map(min, zip(*turns, strict=True))
-
-    assert large_s < 2 * small_s
+    assert large < LINEAR * 8 * small
 
 
 def test_a_report_of_overlaps_is_short() -> None:

@@ -13,6 +13,7 @@ from contextlib import ExitStack
 
 import pytest
 
+from simulations.testbeds.ports import free_port
 from simulations.testbeds.waiting import async_wait_until
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.effects import STREAM_BYTES_MAX
@@ -200,8 +201,7 @@ async def test_a_restarted_peer_gets_the_next_packet(cluster: _Cluster) -> None:
 async def test_nobody_listening_costs_the_packets_and_nothing_else(cluster: _Cluster) -> None:
     """Packets to a closed port are dropped and counted. Other and later packets are not affected."""
     mine, theirs = await cluster.node(), await cluster.node()
-    with _listener() as closed:
-        nobody = closed.getsockname()
+    nobody = ("127.0.0.1", free_port())  # the kernel could reuse an ephemeral port at once
 
     for _ in range(3):
         mine.streams.send(b"lost", nobody)

@@ -173,8 +173,10 @@ def test_only_neighbouring_ranges_are_compared() -> None:
 
     The test measures memory, because list copies do not count as calls.
     """
-    small, large = (bytes_allocated(partial(clashes, [many(count)])) for count in (500, 4_000))
+    pools = many(500), many(4_000)
+    small, large = (bytes_allocated(partial(clashes, [pool])) for pool in pools)
 
+    assert not any(clashes([pool]) for pool in pools)
     assert large < LINEAR * 8 * small
 
 

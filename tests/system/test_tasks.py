@@ -120,3 +120,21 @@ async def test_the_first_coroutine_decides() -> None:
     with pytest.raises(KeyError):
         await first_of(asyncio.sleep(60), fail(KeyError()))
     assert before == asyncio.all_tasks()
+
+
+async def test_a_result_does_not_hide_the_failure_of_another_coroutine() -> None:
+    """The error is raised if it occurs together with the first result, or during the cancellation."""
+
+    async def succeed() -> None:
+        pass
+
+    async def fail_in_cleanup() -> None:
+        try:
+            await asyncio.sleep(60)
+        finally:
+            await fail(KeyError())
+
+    with pytest.raises(KeyError):
+        await first_of(succeed(), fail(KeyError()))
+    with pytest.raises(KeyError):
+        await first_of(succeed(), fail_in_cleanup())

@@ -202,13 +202,15 @@ async def restarting(
 
 
 async def first_of(*works: Coroutine[Any, Any, T]) -> T:
-    """Runs coroutines concurrently, returns or raises like the first that ends, and cancels the others."""
+    """Runs coroutines concurrently until one ends. Returns its result, or raises the error of any of them."""
     tasks = [asyncio.get_running_loop().create_task(work) for work in works]
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        return next(task for task in tasks if task.done()).result()
+        first = next(task for task in tasks if task.done())
     finally:
         await cancel_and_wait(*tasks)
+    failed = (task for task in tasks if not task.cancelled() and task.exception() is not None)
+    return next(failed, first).result()
 
 
 async def run_to_completion(work: Coroutine[Any, Any, T]) -> T:

@@ -68,9 +68,16 @@ def _fail(kind: str) -> None:
         # A task that awaits another task gets the exceptions of that one.
         waiter = task._fut_waiter
         if waiter is not None and not waiter.done() and not isinstance(waiter, asyncio.Task):
+            task.get_loop().call_soon(_fail_again_if_cancelled, task)  # runs just before the task wakes up
             waiter.set_exception(error)
             return
     asyncio.get_running_loop().call_later(0.05, _fail, kind)
+
+
+def _fail_again_if_cancelled(task: Any) -> None:
+    """Repeats the order if a cancellation has arrived since, which asyncio raises in place of the error."""
+    if task._must_cancel:
+        _fail(_kind_of(task))
 
 
 def _awaited_group(task: asyncio.Task[Any]) -> Any:

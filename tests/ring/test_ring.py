@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterable
-from time import process_time
+from collections.abc import Callable, Iterable
 from typing import TypeAlias
 
 import pytest
@@ -420,18 +419,13 @@ def test_laying_many_runs_at_once_is_laying_one_after_the_other(double: Double, 
     assert (set(at_once.removed), set(at_once.added)) == (set(in_turn.removed), set(in_turn.added))
 
 
-@pytest.mark.slow
-@pytest.mark.usefixtures("no_collector")
-def test_learning_a_large_ring_takes_little_longer_than_making_it() -> None:
-    """Many runs are not merged one by one, which takes 25 times as long."""
-    runs = [Run(at, at + 1, Token(0, at % 2), A, A) for at in range(100_000)]
-    began_s = process_time()
-    whole = Ring.of(runs)
-    made_s = process_time()
-    laid = Ring.of([Run(0, 100_000, Token(0, 0), B, B)]).overlaid(runs)
+def test_learning_a_large_ring_costs_little_more_than_making_it(steps: Callable[..., int]) -> None:
+    """Many runs are not merged one by one, which takes 14 times as many calls."""
+    runs = [Run(at, at + 1, Token(0, at % 2), A, A) for at in range(10_000)]
+    before = Ring.of([Run(0, 10_000, Token(0, 0), B, B)])
 
-    assert laid.ring == whole
-    assert process_time() - made_s < 12 * (made_s - began_s)
+    assert before.overlaid(runs).ring == Ring.of(runs)
+    assert steps(lambda: before.overlaid(runs)) < 4 * steps(lambda: Ring.of(runs))
 
 
 def weight(run: Run) -> int:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from itertools import pairwise
-from time import process_time
 
 import pytest
 from hypothesis import given
@@ -145,15 +145,14 @@ def test_parts_cover_the_whole_table() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("no_collector")
-def test_the_cost_of_a_part_depends_on_its_members() -> None:
+def test_the_cost_of_a_part_depends_on_its_members(steps: Callable[..., int]) -> None:
     """The cost of a part depends on its members, and not on the size of the cluster."""
     table = Table("a")
     table.hear(*(said(f"n{number}") for number in range(5000)))
-    began_s = process_time()
-    shares = [table.digest.share(place, place + 1) for place in range(PLACES)]
+    shares: list[MemberShare] = []
+    in_parts = steps(lambda: shares.extend(table.digest.share(place, place + 1) for place in range(PLACES)))
 
-    assert process_time() - began_s < 0.5
+    assert in_parts < 2 * steps(lambda: table.digest.share(0, PLACES))
     assert sum(len(share.rumours) for share in shares) == 5001
 
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from random import Random
-from time import process_time
 from typing import TypeAlias
 
 import pytest
@@ -178,16 +178,15 @@ def test_a_returning_daemon_gets_mostly_changes() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("no_collector")
-def test_a_fine_digest_is_answered_quickly() -> None:
-    """Replying to a fine-grained digest of a large ring takes well under a second."""
+def test_a_fine_digest_is_answered_quickly(steps: Callable[..., int]) -> None:
+    """Replying to a fine-grained digest of a large ring does not scan the ring for each part."""
     table = Side(ring_of(100_000, Random(6))).table
     (outline,) = reconcile.sync([(V4, table)])
-    began_s = process_time()
-    said = reconcile.respond(replace(outline, fingerprints=bytes(len(outline.fingerprints))), table)
+    differing, said = replace(outline, fingerprints=bytes(len(outline.fingerprints))), []
+    calls = steps(lambda: said.extend(reconcile.respond(differing, table)))
 
     assert len(said) == len(outline.lengths) == 1024
-    assert process_time() - began_s < 0.5
+    assert calls < 10 * 100_000
 
 
 def test_an_exchange_can_follow_random_parts() -> None:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import socket
 import subprocess
-import time
-import timeit
 from collections.abc import Callable
 
 import pytest
@@ -71,7 +69,7 @@ def test_it_is_never_the_address_of_a_service() -> None:
 
 @pytest.mark.root
 @pytest.mark.skipif(why_unavailable() is not None, reason=f"{why_unavailable()}")
-def test_a_look_does_not_read_all_interfaces_for_each_pod() -> None:
+def test_a_look_does_not_read_all_interfaces_for_each_pod(steps: Callable[..., int]) -> None:
     """
     A scan for the host's address does not read all interfaces once per pod.
 
@@ -82,14 +80,11 @@ def test_a_look_does_not_read_all_interfaces_for_each_pod() -> None:
         name = f"veth{number:08x}"
         lines += [f"link add {name} up type veth peer pod{number}", f"address add 10.32.0.1/32 dev {name}"]
 
-    def cpu_s(work: Callable[[], object]) -> float:
-        return min(timeit.repeat(work, timer=time.thread_time, repeat=5, number=1))
-
     def readings_in_a_look() -> float:
         subprocess.run(["ip", "-batch", "-"], input="\n".join(lines), text=True, check=True)
         place = AdvertisedEndpoint(ANY, None, [], {})
         assert place.is_loopback_only
-        return cpu_s(place.refresh) / cpu_s(lambda: reachable_addresses(socket.AF_INET))
+        return steps(place.refresh) / steps(lambda: reachable_addresses(socket.AF_INET))
 
     with Segments(1) as lab:
         assert within(lab.add("host", 0, 1), readings_in_a_look) < 15, "two are needed"

@@ -283,6 +283,8 @@ class Services(ClientKind):
 
     async def create(self, request: Request) -> None:
         spec = {"type": "LoadBalancer", "allocateLoadBalancerNodePorts": False, "ports": [{"port": 80}]}
+        # Without a selector, a node would take the address before the Service has an endpoint, and keep it.
+        spec["selector"] = {"app": request.name}
         about = {"labels": request.lot.labels, "annotations": self._annotations(request)}
         await self.rig.apply(SERVICES, request.name, spec, TENANT, **about)
 

@@ -153,9 +153,7 @@ class _Workload:
         # While a member is down, only the daemon that has the record can confirm its release.
         matches = self._clients.find(client)
         is_settled = not self._stage.records.monitor.unremoved() and not self._stage.fault_state.gone
-        # `find` skips a busy daemon, so the only match could be a returned node's outdated copy.
-        is_complete = all(host.idle for host in self._stage.world.running())
-        if len(matches) == 1 and is_settled and self._rng.random() < 1 / 2 and is_complete:
+        if len(matches) == 1 and is_settled and self._rng.random() < 1 / 2:
             self._clients.release(client, matches[0][0], everywhere=False)
         elif client.kind == "sticky" and not matches and (owner := self._clients.name_owner(client)):
             # The owner's daemon may have lost the name together with its disk.

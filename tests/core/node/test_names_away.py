@@ -363,3 +363,21 @@ def test_waiting_clients_do_not_interrupt_a_slow_decision(daemons: str) -> None:
     it.run(8.1)
 
     assert len({address(it.responses[number]) for number in numbers}) == len(daemons)
+
+
+def test_a_returned_node_does_not_confirm_the_release_of_a_name() -> None:
+    """A removed node that returns rejects the release of its outdated idle name, which an heir now has."""
+    it = formed("abc")
+    assert isinstance(ask(it, "c", sticky("vm")), Allocated)
+    it.ask("c", Release("pod/vm"))
+    it.run(2)
+    it.crash("c")
+    it.run(10)
+    it.ask("a", RemovePeers(("c",)), wait_s=5)
+    it.run(5)
+    it.start("c")
+
+    response = it.answer("c", Release(idle_name_key("vm")))
+
+    assert isinstance(response, Refusal)
+    assert (Reason.NOT_READY, True) == (response.reason, "still starting" in response.detail)

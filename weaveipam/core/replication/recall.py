@@ -188,7 +188,7 @@ class Recall:
             return _WHY_LISTED
         if allocation is None:
             return self._delay_release_of_unknown(key)
-        if is_durable_record(allocation) and not local.readiness.serving:
+        if (is_durable_record(allocation) or allocation.is_idle) and not local.readiness.serving:
             return f"{local.me.name} is still starting, and its disk may be out of date. Try again."
         if self._receipts.is_unverified(allocation):
             return self.why_waiting()

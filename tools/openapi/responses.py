@@ -18,6 +18,7 @@ from weaveipam.daemon.http.fields import Schema
 CAUSES = {
     Cause.UNKNOWN_MEMBER: "the daemon does not know the member in `subject`",
     Cause.UNUSABLE_ADDRESS: "`subject` is not allocatable, or is in another pool or another node's block",
+    Cause.CLUSTER_KEY: "the key is cluster-wide, so another daemon may hold it",
     Cause.NODE_LIMIT: "the node has reached the `node_limit` of its pools",
     Cause.RANGE_FULL: "every address of the requested ranges is in use",
     Cause.HELD: "the pool in `subject` holds the address until a restore has claimed it",

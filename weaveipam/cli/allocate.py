@@ -180,9 +180,9 @@ def release(*, key: str | None, address: str | None, network: str | None, node: 
     assigned again as duplicate IPs. To free a pod's addresses, delete the pod instead. If a pod may still be
     running, the command prints a warning, but releases its addresses anyway.
 
-    The command succeeds even if nothing is allocated. A cluster-wide key is released on whichever daemon
-    holds it, and the command fails if that daemon does not respond. If any other allocation is on another
-    daemon, the command prints how to release it there.
+    The command succeeds even if nothing is allocated. A cluster-wide key or an idle sticky name is released
+    on whichever daemon holds it, and the command fails if that daemon does not respond, or if the name is in
+    use. If any other allocation is on another daemon, the command prints how to release it there.
     """
     if (key is None) == (address is None):
         raise click.UsageError("use either --key or --address")
@@ -208,34 +208,34 @@ def _require_responses(document: responses.ClusterReleased) -> None:
         )
 
 
-def _release_cluster_key(key: str, network: str | None) -> list[responses.Allocation]:
+def _release_key(key: str, network: str | None) -> responses.Released:
     """
-    Releases a cluster-wide key, and returns the released allocations.
+    Releases a key on the local daemon, or else the cluster-wide key or idle name on whichever daemon has it.
 
     Raises:
         Failure: nothing was released, and a member that may hold the key did not respond.
     """
-    document = ask(api.release_cluster_key(key, network))
-    if not document["released"]:
-        _require_responses(document)
-    return document["released"]
+    response = ask(api.release_cluster_key(key, network))
+    if not response["released"]:
+        _require_responses(response)
+    document: responses.Released = {"released": response["released"]}
+    if "warnings" in response:
+        document["warnings"] = response["warnings"]
+    return document
 
 
 def _release_locally(key: str | None, address: str | None, network: str | None) -> responses.Released:
     """
-    Releases a key or an address on the local daemon, and returns the daemon's response.
+    Releases a key or an address through the local daemon, and returns the daemon's response.
 
-    If the daemon does not have the key, it is tried as a cluster-wide key. If there is still nothing to
-    release, this prints which other daemons have the allocation.
+    If there is nothing to release, this prints which other daemons have the allocation.
     """
     try:
-        document = ask(api.release(key, network, address))
+        document = ask(api.release(None, network, address)) if key is None else _release_key(key, network)
     except Refused as refused:
         if refused.reason == Reason.NOT_OWNER:
             _report_holders(key, address, network)
         raise
-    if key is not None and not document["released"]:
-        document["released"] = _release_cluster_key(key, network)
     if not document["released"]:
         _report_holders(key, address, network)
     return document

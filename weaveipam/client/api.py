@@ -193,7 +193,7 @@ def history(
 
 
 def release(key: str | None, network: str | None, address: str | None = None) -> Call[responses.Released]:
-    """Releases a key on the daemon itself, or an address if `key` is None."""
+    """Releases a key, or an address on the daemon itself if `key` is None."""
     path = ("allocations",) if key is None else ("allocations", key)
     return _call("DELETE", *path, address=address, network=network)
 

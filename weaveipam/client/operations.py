@@ -195,20 +195,22 @@ def release(
     Args:
         key: An `Allocation` or a key. An `Allocation` is released on whichever daemon holds it, and only if
             its key still has the same address. A string releases that key on the daemon that you are
-            connected to, or else the cluster-wide key with that name.
+            connected to, or else the cluster-wide key or the idle sticky name on whichever daemon holds it.
         network: The key's network. Defaults to the allocation's network, or to `default` for a string.
         node: The daemon that holds the key. It applies only if `key` is a string.
         wait: Seconds that the daemon waits for another daemon to respond. Defaults to 2.
 
     Raises:
         IncompleteError: `node`, or a daemon that may hold the `Allocation`, did not respond.
+        NotReadyError: the key is cluster-wide or a sticky name, and its daemon did not respond.
+        InUseError: the key is that of a sticky name which another key is using.
     """
     if isinstance(key, Allocation):
         filters = {"network": network or key.network, "address": key.addresses[0].address}
         return call(_released, "DELETE", "cluster", "keys", key.key, wait=wait, **filters)
     if node:
         return release_at(key, network=network, node=node, wait=wait)
-    # Ignore members that do not respond, because an isolated daemon must be able to repeat a release.
+    # Ignore `unanswered`, because the daemon rejects the request if it knows that the key is cluster-wide.
     return call(_first_released, "DELETE", "cluster", "keys", key, network=network, wait=wait)
 
 
@@ -219,7 +221,7 @@ def release_at(
     Releases whatever a key has on one daemon. Returns the released allocation, or None if there was none.
 
     The daemon is `node` if that is given, otherwise the node of the `Allocation`, and otherwise the daemon
-    that the client is connected to. Unlike `release`, this does not search for a cluster-wide key.
+    that the client is connected to.
     """
     if isinstance(key, Allocation):
         network, node, key = network or key.network, node or key.node, key.key

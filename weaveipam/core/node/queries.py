@@ -27,7 +27,7 @@ from weaveipam.core.protocol.decisions import REMOVED_MAX
 from weaveipam.core.protocol.findings import NOT_READY, Problem, without_symptoms
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Query, Reason, Refusal, Response
-from weaveipam.core.protocol.requests.allocation import GetAllocations, Lookup
+from weaveipam.core.protocol.requests.allocation import GetAllocations, Lookup, LookupResult
 from weaveipam.core.protocol.requests.conflicts import Check, Conflicts, GetCheck, GetConflicts
 from weaveipam.core.protocol.requests.membership import (
     DecisionProgress,
@@ -169,7 +169,14 @@ class Queries:
             case GetRing():
                 return views.ring_view(self._local, query)
             case Lookup():
-                return views.lookup(self._local, self._me, query, now)
+                return self._lookup(query, now)
+
+    def _lookup(self, query: Lookup, now: float) -> LookupResult | Refusal:
+        result = views.lookup(self._local, self._me, query, now)
+        if query.key is None or isinstance(result, LookupResult):
+            return result
+        is_cluster_wide = self._manager.cluster_keys.is_known(query.network, query.key)
+        return replace(result, cause=Cause.CLUSTER_KEY) if is_cluster_wide else result
 
     def _pledge(self, query: GetPledge) -> Pledge | Refusal:
         number = self._decisions.acceptor.state.config.number

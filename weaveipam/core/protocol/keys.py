@@ -214,14 +214,13 @@ def user_of(key: str, labels: Mapping[str, str]) -> User:
     return User("key", key)
 
 
+LOCAL_PREFIXES = (GATEWAY, NODE, CNI, "docker/")
+"""The prefixes of the keys that belong to one host, so that no other daemon is searched for them."""
 OWN_PREFIXES = (
-    GATEWAY,
+    *LOCAL_PREFIXES,
     SHARED,
     CLAIM,
     IDLE_NAME_PREFIX + CLAIM,
-    NODE,
-    CNI,
-    "docker/",
     "service/",
     "claim/",
     "imported/",

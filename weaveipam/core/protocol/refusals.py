@@ -43,6 +43,8 @@ class Cause(StrEnum):
     The subject is the address or range. The request is otherwise valid, so the client can try another
     address.
     """
+    CLUSTER_KEY = "cluster-key"
+    """With `NOT_FOUND`: the key is cluster-wide, so another daemon may hold it. There is no subject."""
     NODE_LIMIT = "node-limit"
     """With `EXHAUSTED`: this node has reached the `node_limit` of its pools. There is no subject."""
     RANGE_FULL = "range-full"

@@ -125,7 +125,7 @@ class AddressManager:
             membership, rng, self.local, self.waiting, lambda: self.rollback.confirmed or self.rollback.known
         )
         self.names, recall = self.replicator.names, self.replicator.recall
-        self._cluster_keys = ClusterKeys(self.local, self.waiting, self.donor, confirmation, self.names)
+        self.cluster_keys = ClusterKeys(self.local, self.waiting, self.donor, confirmation, self.names)
         self.name_releases = NameReleases(self.local, self.names)
         self._defragmenter = Defragmenter(membership, rng, self.local, self.donor, self._is_awaited)
         limits = NodeBlockLimits(self.local, self._claims)
@@ -384,7 +384,7 @@ class AddressManager:
         if request.key:
             steps = self.reclaimer.handle_request(header, request, now)
         elif is_name_address(request.within):
-            steps = self._cluster_keys.handle_request(header, request, now)
+            steps = self.cluster_keys.handle_request(header, request, now)
         else:
             steps = self.donor.handle_request(header, request, now)
         if header.sender in self.local.departing:
@@ -429,7 +429,7 @@ class AddressManager:
         steps = (
             []
             if allocation is None
-            else self._cluster_keys.receive_from_holder(header.sender, refusal.request, allocation)
+            else self.cluster_keys.receive_from_holder(header.sender, refusal.request, allocation)
         )
         return [*steps, *self._peer_requests.receive(header.sender, refusal, now)]
 

@@ -9,14 +9,18 @@ to one daemon, so looking them up never involves another daemon.
 
 from __future__ import annotations
 
+from collections import OrderedDict
+
+from ring.address import Family
 from ring.ring import Peer
 from weaveipam.core.protocol.effects import Reply, Step
+from weaveipam.core.protocol.keys import cluster_name
 from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.transfer import RefusalReason, SpaceRequest
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 from weaveipam.core.protocol.requests.history import Ending
-from weaveipam.core.protocol.values import Allocation
+from weaveipam.core.protocol.values import Allocation, RingId
 from weaveipam.core.protocol.wording import OTHER_KEY_ADVICE
 from weaveipam.core.replication.name_claims import NameClaims
 from weaveipam.core.requests.confirmation import Confirmation, Verdict
@@ -32,6 +36,9 @@ from weaveipam.core.state.sticky_names import (
 )
 from weaveipam.core.transfer.donor import Donor, refuse
 from weaveipam.core.transfer.waiting_clients import WaitingClients
+
+REMEMBERED_KEYS_MAX = 65_536
+"""How many keys a daemon remembers after it has returned them from other members."""
 
 
 class ClusterKeys:
@@ -50,6 +57,19 @@ class ClusterKeys:
         self._waiting = waiting
         self._donor = donor
         self._confirmation = confirmation
+        self._returned: OrderedDict[tuple[str, str], None] = OrderedDict()
+        """The network and key of the allocations that were returned from other members, oldest first."""
+
+    def is_known(self, network: str, key: str) -> bool:
+        """Returns whether this daemon has returned a key from another member, or stores its record."""
+        place = RingId(network, Family.V6), name_address(cluster_name(key))
+        return (network, key) in self._returned or self._local.names.get(place) is not None
+
+    def _remember(self, allocation: Allocation) -> None:
+        self._returned[allocation.network, allocation.key] = None
+        self._returned.move_to_end((allocation.network, allocation.key))
+        if len(self._returned) > REMEMBERED_KEYS_MAX:
+            self._returned.popitem(last=False)
 
     def handle_request(self, header: Header, request: SpaceRequest, now: float) -> list[Step]:
         """
@@ -119,6 +139,7 @@ class ClusterKeys:
             has_key = (request.network, request.key) == (allocation.network, allocation.key)
             if request.cluster_wide and has_key:
                 self._waiting.drop(client.request_id)
+                self._remember(allocation)
                 response = _response_for(request, allocation, holder, self._local.pools)
                 replies.append(Reply(client.request_id, response))
         return replies

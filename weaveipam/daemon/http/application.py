@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from importlib.resources import files
-from typing import Any, TypeAlias, TypeVar, cast
+from typing import Any, TypeAlias, TypeVar
 
 from aiohttp import web
 from aiohttp.http_exceptions import BadHttpMessage
@@ -26,7 +26,7 @@ from weaveipam.client import responses
 from weaveipam.config.file_formats import parse_body
 from weaveipam.core.protocol.name_pools import is_name_pool
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal, Request, Response
-from weaveipam.core.protocol.requests.allocation import GetAllocations, Released
+from weaveipam.core.protocol.requests.allocation import GetAllocations
 from weaveipam.core.protocol.requests.conflicts import GetCheck, GetConflicts
 from weaveipam.core.protocol.requests.membership import GetDecisionProgress, GetLeaveProgress, Leave, Stay
 from weaveipam.core.protocol.requests.pools import ChangeNetwork, GetNetworks, GetPools, PoolList
@@ -64,9 +64,7 @@ from weaveipam.daemon.http.release import routes as release_routes
 from weaveipam.daemon.http.replies import (
     NodeRefusalError,
     as_json,
-    expect_response,
     problem_reply,
-    released_reply,
     reply,
 )
 from weaveipam.daemon.http.routes import routes as routing_routes
@@ -168,8 +166,6 @@ def _common_routes(ask: Ask, metrics: Metrics) -> list[web.RouteDef]:
             list_runs=handlers.ring,
             list_allocations=handlers.allocations,
             allocate=handlers.allocate,
-            release_address=handlers.release,
-            release=handlers.release,
             look_up=handlers.lookup,
             create_network=handlers.create_network,
             delete_network=handlers.delete_network,
@@ -333,13 +329,6 @@ class _Handlers:
         wait_s, dry_run = query["wait"], query["dry_run"]
         allocation_request = schema.allocate_request(parse_body(await request.read()))
         return await reply(await self.ask(replace(allocation_request, wait_s=wait_s, dry_run=dry_run)))
-
-    async def release(self, request: web.Request, query: Fields) -> web.Response:
-        release_request = schema.release_request(
-            request.match_info.get("key"), query.get("address"), query.get("network")
-        )
-        released = await expect_response(self.ask, release_request, Released)
-        return await released_reply(request, cast("responses.Released", response_document(released)))
 
     async def lookup(self, request: web.Request, query: Fields) -> web.Response:
         network = query.get("network")

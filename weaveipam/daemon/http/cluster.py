@@ -61,7 +61,6 @@ from weaveipam.daemon.http.replies import (
     as_json,
     expect_response,
     long_reply,
-    released_reply,
     reply,
 )
 from weaveipam.daemon.http.service_usage import read_service_usage
@@ -79,8 +78,6 @@ def routes(ask: Ask) -> list[web.RouteDef]:
         check_cluster=handlers.check,
         audit_cluster=handlers.audit,
         probe_cluster=handlers.probe,
-        release_address_at_member=handlers.release,
-        release_at_member=handlers.release,
     )
 
 
@@ -135,15 +132,6 @@ class _Handlers:
         pools = [use.pool for use in (await expect_response(self.ask, GetPools(), PoolList)).pools]
         document["why_empty"] = why_empty(queries[-1], pools, has_gaps=bool(document["gaps"]))
         return as_json(document)
-
-    async def release(self, request: web.Request, params: Fields) -> web.Response:
-        """Releases an allocation on one member, by key or by address."""
-        node = params["node"]
-        release_request = schema.release_request(
-            request.match_info.get("key"), params.get("address"), params.get("network")
-        )
-        replies = await self.members.ask_members(AskMembers(release_request, (node,), params["wait"]))
-        return await released_reply(request, released_document(replies))
 
     async def allocations(self, request: web.Request, params: Fields) -> web.StreamResponse:
         """Streams the allocations of all members to the client while it fetches them page by page."""
@@ -216,12 +204,6 @@ class _Handlers:
 
         findings = await request.app[FINDINGS].cluster.audit(read)
         return as_json([*map(kubernetes_finding, findings)])
-
-
-def released_document(replies: MemberResponses) -> responses.ClusterReleased:
-    """Builds the response to a release request from the responses of the members."""
-    released = [document for response in replies.responses for document in allocation_documents(response)]
-    return {"released": released, "unanswered": unanswered_members(replies)}
 
 
 async def _find_by_name(holders: Holders, name: str, network: str | None) -> list[responses.Allocation]:

@@ -102,9 +102,9 @@ _ALLOCATIONS = {
     "release": Operation(
         "DELETE /v1/allocations/{key:.+}",
         responses.Released,
-        "Release a key's addresses on this daemon. The request also succeeds if the key has none"
-        " here. For a cluster-wide key, which another daemon may hold, use `DELETE"
-        " /v1/cluster/keys/{key}`.",
+        "Release a key's addresses. If this daemon does not have the key, it releases the cluster-wide"
+        " key or the idle sticky name on the daemon that holds it. The request also succeeds if the key has"
+        " no addresses. It fails if the key is known to be cluster-wide, and its daemon does not respond.",
         _BY_KEY,
         variables=_KEY,
         refusals=(404, 409),
@@ -208,7 +208,8 @@ _CLUSTER = {
     "release_at_member": Operation(
         "DELETE /v1/cluster/allocations/{key:.+}",
         responses.ClusterReleased,
-        "Release a key's addresses on a given member.",
+        "Release a key's addresses on a given member. The request fails if the key is cluster-wide or an idle"
+        " sticky name, and another member holds it.",
         {**_BY_KEY, **_AT_MEMBER},
         variables=_KEY,
         refusals=(404, 409),
@@ -224,7 +225,7 @@ _CLUSTER = {
         "DELETE /v1/cluster/keys/{key:.+}",
         responses.ClusterReleased,
         "Release an allocation without specifying its member. Without `address`, the request releases"
-        " this daemon's key, or else the cluster-wide key.",
+        " this daemon's key, or else the cluster-wide key or the idle sticky name.",
         {
             **_BY_KEY,
             "address": schema.ADDRESS.with_description("Release the key only if it has this address."),

@@ -175,9 +175,8 @@ ALLOCATION = Body(
             " with the same key if there is no name. Default: false."
         ),
         "cluster_key": switch(
-            "Whether the key refers to the same allocation on every daemon. Release such a key with"
-            " `DELETE /v1/cluster/keys/{key}`. A new durable key can stay allocated after `not-ready`, so"
-            " retry the request or release the key. Default: false."
+            "Whether the key refers to the same allocation on every daemon. A new durable key can stay"
+            " allocated after `not-ready`, so retry the request or release the key. Default: false."
         ),
         "subject": nested("The pod that gets the address. Pool selectors are matched against it.", _SUBJECT),
         "durable": switch(

@@ -103,7 +103,10 @@ def test_a_reload_lists_its_changes(agent: Agent) -> None:
 def test_a_dry_run_shows_what_a_reload_would_change(agent: Agent) -> None:
     """Settings that commands have changed are no difference, and stay after the reload."""
     assert (
-        0 == agent.run("pool", "change", "p", "--gateway", "10.32.0.254", "--exclude", "10.32.0.9").returncode
+        0
+        == agent.run(
+            "pool", "change", "p", "--gateway", "10.32.0.254", "--exclude", "10.32.0.9", "--free-addresses"
+        ).returncode
     )
     agent.file.write_text(agent.content('log_level = "error"\n') + "limit = 9")
     before = agent.run("config").stdout

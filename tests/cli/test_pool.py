@@ -156,7 +156,9 @@ def test_each_setting_of_a_pool_can_be_changed(place: Path) -> None:
     again = run(place, "pool", "change", "full", "--file", "-", "--manual", typed=json.dumps(changed))
     assert (0, changed) == (again[0], again[1]["pool"]["definition"])
     toml = '[[pool]]\nranges = ["10.50.0.0/24"]\ndisabled = false\nlabels = { a = "b" }'
-    last = run(place, "pool", "change", "full", "--file", "-", "--limit", "3", typed=toml)[1]["pool"]
+    replacing = ("pool", "change", "full", "--file", "-", "--limit", "3")
+    assert "would let any client get 10.50.0.9, 10.50.0.8, " in run(place, *replacing, typed=toml)[2]
+    last = run(place, *replacing, "--free-addresses", typed=toml)[1]["pool"]
     short = {"name": "full", "network": "red", "ranges": ["10.50.0.0/24"], "labels": {"a": "b"}, "limit": 3}
     assert short == last["definition"]
     assert 0 == run(place, "pool", "delete", "full")[0]

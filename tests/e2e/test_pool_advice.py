@@ -20,6 +20,7 @@ import pytest
 from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.processes import Daemon
 from support.lone_daemon import lone_daemon
+from weaveipam import Client, ConflictError
 
 pytestmark = pytest.mark.slow
 
@@ -179,9 +180,47 @@ def test_a_pool_that_contains_the_node(operator: Operator) -> None:
         operator.follow(message)
 
 
-@pytest.mark.parametrize("edit", ["--exclude 10.9.0.9", "--clear reserve", "--reserve 10.9.0.8"])
+@pytest.mark.parametrize(
+    ("edit", "freed"),
+    [
+        ("--exclude 10.9.0.9", "10.9.0.2"),
+        ("--reserve 10.9.0.8", "10.9.0.3"),
+        ("--gateway 10.9.0.29 --gateway fd00:9::fe", "10.9.0.30"),
+        ("--clear reserve --exclude 10.9.0.9", "10.9.0.2"),
+    ],
+)
+def test_no_command_frees_addresses_as_a_side_effect(operator: Operator, edit: str, freed: str) -> None:
+    """A change that would free an address is rejected, and succeeds with the option that the error names."""
+    with operator.changing_only():
+        message = operator.run(f"pool change lan {edit}", status=1)
+
+    assert f"would let any client get {freed}, " in message
+    assert "add --free-addresses" in message
+    assert f"no longer excludes or reserves {freed}" in operator.run(
+        f"pool change lan {edit} --free-addresses"
+    )
+
+
+def test_the_python_client_frees_addresses_only_on_purpose(operator: Operator) -> None:
+    """Changing or replacing a pool needs `free_addresses` if it drops an exclusion."""
+    with Client(operator.daemon.socket) as client:
+        replacement = {"ranges": ["10.9.0.0/27", "fd00:9::/64"], "gateway": "none"}
+        with pytest.raises(ConflictError, match="free_addresses"):
+            client.update_pool("lan", exclude=["10.9.0.9"])
+        with pytest.raises(ConflictError, match="free_addresses"):
+            client.replace_pool("lan", replacement)
+
+        client.update_pool("lan", exclude=["10.9.0.9"], free_addresses=True)
+        assert client.claim("a", "10.9.0.2").addresses
+        client.replace_pool("lan", replacement, free_addresses=True)
+        assert client.claim("b", "10.9.0.9").addresses
+
+
+@pytest.mark.parametrize(
+    "edit", ["--exclude 10.9.0.9 --free-addresses", "--clear reserve", "--clear exclude", "--gateway none"]
+)
 def test_a_command_that_frees_addresses(operator: Operator, edit: str) -> None:
-    """Replacing a list prints a warning, whose command keeps the freed addresses out of use again."""
+    """Freeing addresses on purpose prints a warning, whose command keeps them out of use again."""
     operator.follow(operator.run(f"pool change lan {edit}"))
 
     settings = operator.settings()

@@ -152,7 +152,9 @@ def test_the_last_step_keeps_the_reservations_of_the_operator(site: Site) -> Non
     site.migrate("a", NAD, FULL, PODS[0])
     assert ["10.10.0.9", "10.10.0.10"] == site.migrate("a", NAD, FULL, PODS[0], flags=("--finish",))["freed"]
     assert own == site.reserved()
-    site.cluster.daemons["a"].ask("PATCH", f"/v1/pools/{POOL}?wait=30", {"reserve": ["10.10.0.8/31"]})
+    site.cluster.daemons["a"].ask(
+        "PATCH", f"/v1/pools/{POOL}?wait=30&free_addresses=true", {"reserve": ["10.10.0.8/31"]}
+    )
     for flags in ((), ("--finish",)):
         site.migrate("a", NAD, FULL, PODS[0], flags=flags)
     assert ["10.10.0.8/31"] == site.reserved()

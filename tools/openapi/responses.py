@@ -19,6 +19,7 @@ CAUSES = {
     Cause.UNKNOWN_MEMBER: "the daemon does not know the member in `subject`",
     Cause.UNUSABLE_ADDRESS: "`subject` is not allocatable, or is in another pool or another node's block",
     Cause.CLUSTER_KEY: "the key is cluster-wide, so another daemon may hold it",
+    Cause.FREES_ADDRESSES: "the change would free excluded or reserved addresses of the pool in `subject`",
     Cause.NODE_LIMIT: "the node has reached the `node_limit` of its pools",
     Cause.RANGE_FULL: "every address of the requested ranges is in use",
     Cause.HELD: "the pool in `subject` holds the address until a restore has claimed it",

@@ -130,9 +130,17 @@ def create(
     multiple=True,
     help="Reset a setting to its default. KEY is one of " + ", ".join(CLEARABLE) + ".",
 )
+@click.option(
+    "--free-addresses",
+    is_flag=True,
+    help="Allow the change to free excluded or reserved addresses, or a gateway, so that any client can get "
+    "them.",
+)
 @_drain
 @consensus_timeout_option
-def change(*, name: str, clear: tuple[str, ...], drain: bool, timeout: float, **options: object) -> None:
+def change(
+    *, name: str, clear: tuple[str, ...], free_addresses: bool, drain: bool, timeout: float, **options: object
+) -> None:
     """
     Change the settings of a pool.
 
@@ -143,8 +151,8 @@ def change(*, name: str, clear: tuple[str, ...], drain: bool, timeout: float, **
     pool definition. If the pool is in a configuration file, make the same change there, because a reload
     can undo it.
 
-    You cannot remove addresses that are in use. If a change frees excluded or reserved addresses, the command
-    prints a warning.
+    You cannot remove addresses that are in use. A change that would free an excluded or reserved address, or
+    a gateway, is rejected unless you add --free-addresses, or reset that setting with --clear.
     """
     is_replacement = options["file"] is not None
     additions = {key: options[key] for key in ("add_ranges", "add_exclude", "add_reserve") if options[key]}
@@ -153,7 +161,11 @@ def change(*, name: str, clear: tuple[str, ...], drain: bool, timeout: float, **
     table = table_of_options(name, options) | dict.fromkeys(clear) | additions
     if len(table) == 1 and not is_replacement:
         raise click.UsageError("add an option that changes the pool")
-    _change(api.change_pool(name, table, timeout, replace=is_replacement, drain=drain))
+    _change(
+        api.change_pool(
+            name, table, timeout, replace=is_replacement, drain=drain, free_addresses=free_addresses
+        )
+    )
 
 
 @common("weaveipam pool delete blue", "weaveipam pool delete blue --drain --timeout 3600")

@@ -246,11 +246,17 @@ def create_pool(settings: Mapping[str, object], wait_s: float) -> Call[responses
 
 
 def change_pool(
-    name: str, settings: Mapping[str, object], wait_s: float, *, replace: bool = False, drain: bool = False
+    name: str,
+    settings: Mapping[str, object],
+    wait_s: float,
+    *,
+    replace: bool = False,
+    drain: bool = False,
+    free_addresses: bool = False,
 ) -> Call[responses.PoolChanged]:
     """Changes the given settings of a pool. With `replace`, all other settings are reset."""
-    method = "PUT" if replace else "PATCH"
-    return _call(method, "pools", name, body=settings, drain=query_flag(drain), wait_s=wait_s)
+    flags = {"drain": query_flag(drain), "free_addresses": query_flag(free_addresses)}
+    return _call("PUT" if replace else "PATCH", "pools", name, body=settings, wait_s=wait_s, **flags)
 
 
 def delete_pool(name: str, wait_s: float, *, drain: bool) -> Call[responses.PoolChanged]:

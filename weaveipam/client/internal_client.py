@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any, NamedTuple, TypedDict, Unpack, cast
 
 from weaveipam.client import api, operations, responses, watch
@@ -16,16 +17,18 @@ from weaveipam.client.api import Call
 from weaveipam.client.async_client import AsyncClient, method_of
 from weaveipam.client.async_transport import AsyncTransport
 from weaveipam.client.endpoint import Endpoint
-from weaveipam.client.errors import InvalidRequestError
+from weaveipam.client.errors import InvalidRequestError, RefusedError
 from weaveipam.client.results import (
     AddressRange,
     Allocation,
     IPAddress,
     IPNetwork,
+    Pool,
     SilentMember,
     allocation_of,
     silent_member_of,
 )
+from weaveipam.core.protocol.refusals import Cause
 
 
 class ListFilters(TypedDict, total=False):
@@ -156,6 +159,27 @@ class InternalClient(AsyncClient):
         )
 
     # Pools
+
+    async def sync_pool(
+        self, name: str, settings: Mapping[str, Any], *, replace: bool = False, wait: float | None = None
+    ) -> Pool:
+        """
+        Changes a pool to match its source, such as a WeavePool, even if that frees addresses.
+
+        With `replace`, the settings that are missing from `settings` are reset.
+        """
+        change = (
+            partial(self.replace_pool, name, settings, wait=wait)
+            if replace
+            else partial(self.update_pool, name, wait=wait, **settings)
+        )
+        try:
+            return await change()
+        except RefusedError as error:
+            # COMPAT(0.12.0, running): that daemon rejects `free_addresses`, so send it only if it is needed.
+            if error.cause != Cause.FREES_ADDRESSES:
+                raise
+        return await change(free_addresses=True)
 
     async def networks(self) -> list[responses.Network]:
         """Returns all networks, with the names of their pools."""

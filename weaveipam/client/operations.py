@@ -467,7 +467,12 @@ def create_pool(name: str, ranges: object, *, wait: float | None = None, **setti
 
 
 def update_pool(
-    name: str, *, drain: bool = False, wait: float | None = None, **settings: object
+    name: str,
+    *,
+    drain: bool = False,
+    free_addresses: bool = False,
+    wait: float | None = None,
+    **settings: object,
 ) -> Call[Pool]:
     """
     Changes some settings of a pool, such as `disabled=True`, and returns the updated pool.
@@ -476,6 +481,8 @@ def update_pool(
         name: The name of the pool.
         drain: Whether to stop allocating the addresses that the change removes from the pool, and to wait
             until they are free.
+        free_addresses: Whether the change may free excluded or reserved addresses, or a gateway. You do not
+            need it to reset `exclude`, `reserve` or `gateway` with None.
         wait: Seconds to wait for the drain, and for the members to agree on the change. Defaults to 8.
         settings: The settings to change. None resets a setting to its default. If you pass `ranges`, also
             repeat the settings that belong to the ranges, such as `gateway`. To append to a list instead,
@@ -484,12 +491,19 @@ def update_pool(
     Raises:
         NoSuchPoolError: the pool does not exist.
         InUseError: the change would remove addresses that are in use.
+        ConflictError: the change would free addresses, and `free_addresses` is not set.
     """
-    return call(_changed_pool, "PATCH", "pools", name, body=settings, drain=query_flag(drain), wait=wait)
+    flags = {"drain": query_flag(drain), "free_addresses": query_flag(free_addresses)}
+    return call(_changed_pool, "PATCH", "pools", name, body=settings, wait=wait, **flags)
 
 
 def replace_pool(
-    name: str, settings: Mapping[str, object], *, drain: bool = False, wait: float | None = None
+    name: str,
+    settings: Mapping[str, object],
+    *,
+    drain: bool = False,
+    free_addresses: bool = False,
+    wait: float | None = None,
 ) -> Call[Pool]:
     """
     Replaces all settings of a pool, and returns the updated pool.
@@ -497,7 +511,8 @@ def replace_pool(
     `settings` has the same form as `Pool.settings`. The other arguments and the errors are the same as for
     `update_pool`.
     """
-    return call(_changed_pool, "PUT", "pools", name, body=settings, drain=query_flag(drain), wait=wait)
+    flags = {"drain": query_flag(drain), "free_addresses": query_flag(free_addresses)}
+    return call(_changed_pool, "PUT", "pools", name, body=settings, wait=wait, **flags)
 
 
 def delete_pool(name: str, *, drain: bool = False, wait: float | None = None) -> Call[None]:

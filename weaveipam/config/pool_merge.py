@@ -75,7 +75,8 @@ def describe_kept(merged: Pool, settings: _Values) -> str:
     """Returns a note if a pool's table lists exclusions or reservations, but not all that the pool keeps."""
     entries = (settings, *range_tables(settings["ranges"]))
     return "; ".join(
-        f"{key} also keeps {listed(kept)}, which the file lacks. To free that, use pool change --{key}"
+        f"{key} also keeps {listed(kept)}, which the file lacks. To free that, use pool change --{key} with "
+        "--free-addresses"
         for key in ADDRESS_LISTS
         if any(key in entry for entry in entries) and (kept := _kept_addresses(merged, key, [settings]))
     )

@@ -271,7 +271,7 @@ class PoolCache:
             wait_s = (
                 self._removal_timeout_s(name) if usable_in(before) - usable_in(table) else CONSENSUS_TIMEOUT_S
             )
-            pool = await self._daemon.replace_pool(name, for_any_daemon(table), wait=wait_s)
+            pool = await self._daemon.sync_pool(name, for_any_daemon(table), replace=True, wait=wait_s)
             self._cache_write_result(name, pool)
             return
         await self.create(table)
@@ -285,9 +285,7 @@ class PoolCache:
 
     async def patch(self, name: str, change: Document) -> None:
         """Changes only the given settings of a pool, so that concurrent changes to others are preserved."""
-        self._cache_write_result(
-            name, await self._daemon.update_pool(name, wait=CONSENSUS_TIMEOUT_S, **change)
-        )
+        self._cache_write_result(name, await self._daemon.sync_pool(name, change, wait=CONSENSUS_TIMEOUT_S))
 
     async def set_ranges(self, name: str, ranges: list[RangeDefinition]) -> None:
         """Replaces the ranges of a pool. Each entry must specify all its own settings."""

@@ -130,6 +130,19 @@ def test_a_different_pool_is_only_replaced_on_request(place: Path) -> None:
     assert backup["pools"][0] == ask(place, "pool", "show", "p")["definition"]
 
 
+def test_a_replacement_keeps_a_newer_exclusion(place: Path) -> None:
+    """A restore does not free an address that was excluded after the backup, until the operator does."""
+    backup = ask(place, "backup")
+    ask(place, "pool", "change", "p", "--add-exclude", "10.32.0.9")
+
+    status, result = restore(place, backup, "--replace-pools")
+
+    assert (1, True) == (status, "let any client get 10.32.0.9, " in result["conflicts"][0]["detail"])
+    assert 1 == run(place, "claim", "--key", "vm", "10.32.0.9").returncode
+    ask(place, "pool", "change", "p", "--clear", "exclude")
+    assert 0 == restore(place, backup, "--replace-pools")[0]
+
+
 def test_an_interrupted_restore_is_finished(place: Path) -> None:
     """A pool with lifted limits gets them back, and a name that a temporary key still holds becomes idle."""
     backup = ask(place, "backup")

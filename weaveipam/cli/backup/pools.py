@@ -21,6 +21,7 @@ from weaveipam.cli.common import Refused, ask, ask_with_consensus, note, stream_
 from weaveipam.cli.output import StepCounter
 from weaveipam.cli.records.results import Result
 from weaveipam.client import api
+from weaveipam.config.freed_addresses import freed_as_side_effect
 from weaveipam.config.pool_holds import hold_of, with_held_blocks, with_hold
 from weaveipam.config.pool_patch import apply_replacement
 from weaveipam.config.pool_printer import pool_table
@@ -31,6 +32,7 @@ from weaveipam.core.protocol.decisions import ClusterConfig, PoolDifference, wit
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.pools import Change, ChangeNetwork, ChangePool
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool
+from weaveipam.core.protocol.wording import listed
 from weaveipam.core.state.extent import changed_ranges
 from weaveipam.core.state.pools import Pools
 from weaveipam.integrations.migration.allocation_records import AllocationRecord
@@ -172,6 +174,8 @@ class PoolRestorer:
             pool = backup_pool if current is None else apply_replacement(current, body)
         except ValueError as error:
             return Result.failed(Reason.INVALID, "; ".join(str(error).splitlines()))
+        if current is not None and (why := _why_not_replaceable(current, pool)):
+            return Result.failed(Reason.CONFLICT, why)
         pool = with_hold(
             pool,
             hold_during_restore(
@@ -211,7 +215,10 @@ class PoolRestorer:
         if current is None:
             call = api.create_pool(body, self._timeout_s)
         else:
-            call = api.change_pool(pool.name, body, self._timeout_s, replace=definition is not None)
+            frees = bool(freed_as_side_effect(current, pool, {}))  # only a placeholder gets here
+            call = api.change_pool(
+                pool.name, body, self._timeout_s, replace=definition is not None, free_addresses=frees
+            )
         self._send(ChangePool(pool.name, current, pool), call)
         changes = [PoolDifference(pool.name, current, pool)]
         self.pools.change(with_changes(self.pools.listed, (pool,), ()), changes, changed_ranges(changes))
@@ -254,6 +261,18 @@ def _failure(refused: Refused) -> Result:
     if refused.reason == Reason.NOT_READY:  # every later change would time out too
         raise refused
     return Result.failed(refused.reason, refused.detail)
+
+
+def _why_not_replaceable(current: Pool, restored: Pool) -> str:
+    """Explains which addresses the backup's settings would free, or returns "" if they can be applied."""
+    freed = [] if current.label(RESTORING_LABEL) else freed_as_side_effect(current, restored, {})
+    if not freed:
+        return ""
+    return (
+        f"the backup's settings would let any client get {listed(freed)}, which the pool excludes, reserves "
+        f"or uses as a gateway. If nothing uses these addresses, first free them with weaveipam pool change "
+        f"{current.name} --free-addresses. Otherwise add them to the pool's definition in the backup"
+    )
 
 
 def _differences(first: Pool, second: Pool) -> str:

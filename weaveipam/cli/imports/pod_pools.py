@@ -537,7 +537,7 @@ class PoolAdopter:
                 return
             try:
                 for name, patch in patches.items():
-                    ask_with_consensus(api.change_pool(name, patch, CONSENSUS_TIMEOUT_S))
+                    ask_with_consensus(api.change_pool(name, patch, CONSENSUS_TIMEOUT_S, free_addresses=True))
                     applied.append((name, patch))
             except Refused as refused:
                 if refused.reason != Reason.CONFLICT:

@@ -45,6 +45,8 @@ class Cause(StrEnum):
     """
     CLUSTER_KEY = "cluster-key"
     """With `NOT_FOUND`: the key is cluster-wide, so another daemon may hold it. There is no subject."""
+    FREES_ADDRESSES = "frees-addresses"
+    """With `CONFLICT`: a change would free excluded or reserved addresses. The subject is the pool."""
     NODE_LIMIT = "node-limit"
     """With `EXHAUSTED`: this node has reached the `node_limit` of its pools. There is no subject."""
     RANGE_FULL = "range-full"

@@ -69,6 +69,7 @@ _AT_MEMBER = {
 _DECISION = {"wait": parameters.WAIT_FOR_DECISION}
 _POOL = {"name": text("The name of the pool.").with_example("vms")}
 _POOL_CHANGE = {**_DECISION, "drain": parameters.DRAIN}
+_POOL_EDIT = {**_POOL_CHANGE, "free_addresses": parameters.FREE_ADDRESSES}
 _POOL_CHANGE_WITHOUT_DRAIN = {
     **_DECISION,
     "drain": parameters.DRAIN.with_description(
@@ -280,7 +281,7 @@ _POOLS = {
         responses.PoolChanged,
         "Replace all settings of a pool. `name`, `network`, `kind` and `disabled` keep their values"
         " if the body omits them.",
-        _POOL_CHANGE,
+        _POOL_EDIT,
         Body("PoolReplacement"),
         _POOL,
         refusals=(404, 409),
@@ -293,7 +294,7 @@ _POOLS = {
         " individually. If the body contains `ranges`, repeat the settings that belong to them, such"
         " as `gateway` and `exclude`. To append to a list instead of replacing it, use `add_ranges`,"
         " `add_exclude` or `add_reserve`.",
-        _POOL_CHANGE,
+        _POOL_EDIT,
         Body("PoolPatch"),
         _POOL,
         refusals=(404, 409),

@@ -82,6 +82,10 @@ DRAIN = flag(
     "Whether to stop allocating the addresses that the pool loses, and wait until they are free."
     " Otherwise the change is rejected while any of them is in use."
 )
+FREE_ADDRESSES = flag(
+    "Whether the change may free excluded or reserved addresses, or a gateway. Otherwise it is rejected,"
+    " unless a `PATCH` resets that setting with `null`."
+)
 POSITION = line("`last` from the previous response.")
 VERSION = text("`version` from the previous response. The request waits until it changes.")
 SINCE_VERSION = text(

@@ -22,18 +22,20 @@ from aiohttp import web
 from ring.address import Family, Range, format_range, parse_range
 from ring.limits import NAME_BYTES_MAX
 from weaveipam.config.file_formats import parse_body
-from weaveipam.config.freed_addresses import freed_addresses
+from weaveipam.config.freed_addresses import freed_addresses, freed_as_side_effect
 from weaveipam.config.pool_holds import why_hold_is_lost, with_held_blocks, with_hold
 from weaveipam.config.pool_patch import apply_patch, apply_replacement, without_unset
 from weaveipam.config.pool_settings import name_problem
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.tables import Table
 from weaveipam.core.protocol.nesting import PrefixKind
+from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal, Response
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolChanged, PoolList
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import HeldBlock, Pool
+from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.http.documents import pool_changed_document
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
@@ -121,12 +123,14 @@ class _Handlers:
     async def _edit(
         self, request: web.Request, query: Fields, edit: Callable[[Pool, Mapping[str, Any]], Pool]
     ) -> web.Response:
-        settings = await _read_settings(request)
+        settings, may_free = await _read_settings(request), query["free_addresses"]
 
         def change(current: Pool) -> Pool:
             updated = _parse_with_hold(functools.partial(edit, current), settings)
             if HOLD not in settings:
                 _protect_hold(current, updated)
+            if not may_free:
+                _protect_kept_out(current, updated, settings if edit is apply_patch else {})
             return updated
 
         return await self._change(request, query, change)
@@ -216,6 +220,18 @@ def _protect_hold(current: Pool, updated: Pool | None) -> None:
     """
     if detail := why_hold_is_lost(current, updated):
         raise NodeRefusalError(Refusal(Reason.IN_USE, detail))
+
+
+def _protect_kept_out(current: Pool, updated: Pool, patch: Mapping[str, Any]) -> None:
+    """Rejects a change that would free an excluded or reserved address, or a gateway, as a side effect."""
+    if freed := freed_as_side_effect(current, updated, patch):
+        detail = (
+            f"this change would let any client get {listed(freed)}, which pool {current.name} excludes, "
+            "reserves or uses as a gateway. To keep these addresses out of use, list them too, or append "
+            "with --add-exclude and --add-reserve. If nothing uses them any more, add --free-addresses, or "
+            "free_addresses=true in the HTTP API."
+        )
+        raise NodeRefusalError(Refusal(Reason.CONFLICT, detail, Cause.FREES_ADDRESSES, current.name))
 
 
 def _has_settings(current: Pool, settings: Mapping[str, Any]) -> bool:

@@ -206,7 +206,7 @@ class PlanStore:
         elif prefix.own_address:
             table["exclude"] = [str(prefix.own_address)]
         if exists:
-            await self._daemon.replace_pool(prefix.pool, table)
+            await self._daemon.sync_pool(prefix.pool, table, replace=True)
         else:
             await self._daemon.create_pool(**table)
 

@@ -115,7 +115,7 @@ class Guard:
         for entry in entries:
             if inside := _intersect(self._parse([entry["range"]]), survey.unreserved):
                 entry["reserve"] = [*entry.get("reserve", ()), *map(self._format, inside)]
-        await self._daemon.update_pool(self.source.pool, ranges=entries, wait=CONSENSUS_WAIT_S)
+        await self._daemon.sync_pool(self.source.pool, {"ranges": entries}, wait=CONSENSUS_WAIT_S)
         return list(map(self._format, survey.unreserved))
 
     async def protect(self, survey: Survey) -> list[str]:

@@ -25,6 +25,7 @@ from weaveipam.core.protocol.codec import WIRE
 from weaveipam.core.protocol.requests.conflicts import Conflicts, GetConflicts
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.state.replicas import inherited_from
+from weaveipam.core.state.settings import AllocationSettings
 
 RESPONSE_S = 30.0
 """Seconds for which a scenario waits for a response."""
@@ -109,6 +110,23 @@ class RecordStage:
 
     def replace_disk(self, name: str) -> None:
         """Boots a host with an empty disk. This also brings back a host that was lost and removed."""
+        self._wipe(name)
+        self.bring_back(name)
+
+    def reinstall(self, *names: str) -> None:
+        """Boots hosts at the same moment with empty disks, but with the settings that formed the cluster."""
+        listen_s = AllocationSettings.preset(self._world.layout.preset).seeds_listen_s
+        for name in names:
+            machine = self._world.machines[name]
+            settings = machine.settings
+            self._wipe(name)
+            machine.settings = replace(
+                settings, allocation=replace(settings.allocation, seeds_listen_s=listen_s)
+            )
+        for name in names:
+            self.bring_back(name)
+
+    def _wipe(self, name: str) -> None:
         was_lost = name in self._state.gone
         machine = self._prepare(name, "is replaced")
         self._state.cut_power([machine])
@@ -116,7 +134,6 @@ class RecordStage:
         if not was_lost:
             self._world.report_lost_records(machine)
         self._world.has_lost_records = True
-        self.bring_back(name)
 
     def damage_disk(self, name: str, kinds: tuple[str, ...] | None = None) -> None:
         """Boots a host with a damaged store. `kinds` selects the records to corrupt, as in `salvage`."""

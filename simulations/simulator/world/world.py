@@ -175,7 +175,8 @@ class World:
         self._gateways: dict[str, set[tuple[Family, int]]] = {}
         gossip = GossipSettings.preset(layout.preset)
         self.gossip = replace(gossip, probe_interval_s=layout.probe_interval_s or gossip.probe_interval_s)
-        self.allocation = AllocationSettings.preset(layout.preset)
+        # A run starts without any cluster, so its seeds listen for one only after `RecordStage.reinstall`.
+        self.allocation = replace(AllocationSettings.preset(layout.preset), seeds_listen_s=0.0)
         self.has_small_pages = Random(f"{seed}/pages").random() < SMALL_PAGES_CHANCE
         """Whether name records travel in tiny pages, so that a few records already need several pages."""
         if self.has_small_pages:

@@ -194,8 +194,8 @@ def test_a_lost_founder_is_contacted() -> None:
     assert 0 < sum(endpoint("a") in one.endpoints_to_greet(many) for _ in range(200)) < 60
 
 
-def test_a_single_seed_asks_the_senders_of_packets() -> None:
-    """A single seed asks some of the daemons that sent it packets, because they may know a cluster."""
+def test_a_seed_asks_the_senders_of_packets() -> None:
+    """A seed asks some of the daemons that sent it packets, because they may know a cluster."""
     alone, named = formation(A, ("a",), ()), formation(A, SEEDS)
     alone.wake(0.0)
     for daemon in (alone, named):
@@ -206,7 +206,8 @@ def test_a_single_seed_asks_the_senders_of_packets() -> None:
 
     expected = [SendMessage(endpoint(f"n{number}"), Inquiry(("a",), back=True)) for number in range(GREETERS)]
     assert [expected] * 3 == asked
-    assert [SendMessage(endpoint("b"), ASKING)] == named.wake(0.1)
+    back = [SendMessage(endpoint(f"n{number}"), Inquiry(SEEDS, back=True)) for number in range(GREETERS)]
+    assert [SendMessage(endpoint("b"), ASKING), *back] == named.wake(0.1)
 
 
 @pytest.mark.slow
@@ -242,7 +243,7 @@ def test_a_daemon_that_knows_a_cluster_forms_none() -> None:
     taken = InquiryReply(A, ClusterGenesis(b"", (B,), ()), (), Peer("a", 0), in_use=True)
     assert one.check_name(taken, 0.0)
     for daemon in (one, other):
-        daemon.reconfigure(SetInit(("a",), is_first=True), 0.0)
+        daemon.reconfigure(SetInit(("a",), is_first=True), LATER_S)
     one.check_name(replace(taken, in_use=False), 1.0)
 
     assert one.decide(LATER_S) is None

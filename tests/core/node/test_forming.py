@@ -16,10 +16,11 @@ from weaveipam.core.protocol.records import BirthVote
 from weaveipam.core.protocol.requests import Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.requests.conflicts import GetCheck
-from weaveipam.core.protocol.requests.membership import RemovePeers
+from weaveipam.core.protocol.requests.membership import Leave, RemovePeers
 from weaveipam.core.protocol.requests.settings import SetInit, SetJoin, SetWaitReason
 from weaveipam.core.protocol.requests.status import FormationStatus, GetFormationStatus, Status
 from weaveipam.core.protocol.values import ClusterGenesis, Endpoint, GenesisBallot, Pool
+from weaveipam.core.state.settings import AllocationSettings
 
 
 def expecting(made: Any, count: int, pools: tuple[Pool, ...], names: str = "") -> str:
@@ -563,3 +564,96 @@ def test_a_newcomer_names_endpoints_that_do_not_answer(cluster: MakeCluster) -> 
     assert refused.detail == f"the daemon is not ready: {details[-1]}"
     assert "waiting for the seeds x,y to form a cluster; no response from x:1, y:1: if" in str(details[-1])
     assert 2 == len(details)
+
+
+def reinstall(made: Any, names: str) -> None:
+    """Start daemons at the same moment, with empty disks and the default time for listening."""
+    listen_s = AllocationSettings().seeds_listen_s
+    for name in names:
+        made.lose_disk(name)
+        settings = made.hosts[name].settings
+        allocation = replace(settings.allocation, listen_s=listen_s, seeds_listen_s=listen_s)
+        made.hosts[name].settings = replace(settings, allocation=allocation)
+    for name in names:
+        made.start(name)
+
+
+def with_members(made: Any, pool: Pool, **init: Any) -> str:
+    """Form a cluster of a, b and c, which do not list the members d to g. Returns its ID."""
+    for name in "abc":
+        made.add(name, join="a,b,c", pools=(pool,), **init)
+    made.run(1)
+    if not init:
+        made.answer("a", SetInit(("a",), is_first=True))
+    for name in "defg":
+        made.add(name, join="a,b,c")
+    made.run(5)
+    (formed,) = ids(made)
+    return formed
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fate", ["crashed", "removed", "left"])
+@pytest.mark.parametrize(
+    "init", [{"seeds": "a,b,c"}, {"consensus": 3}, {}], ids=["seeds", "consensus", "told"]
+)
+def test_reinstalled_founders_join_their_cluster(
+    cluster: MakeCluster, make_pool: MakePool, init: dict[str, Any], fate: str
+) -> None:
+    """Founders that all lose their disks and start together rejoin, even if one is told that it is first."""
+    made = cluster()
+    formed = with_members(made, make_pool("blue", "10.0.0.0/24"), **init)
+    for name in "abc":
+        if fate == "left":
+            made.ask(name, Leave())
+            made.run(5)
+            assert name in made.ended
+        made.crash(name)
+    made.run(10)
+    if fate == "removed":
+        made.ask("d", RemovePeers(("a", "b", "c")), wait_s=5)
+        made.run(2)
+
+    reinstall(made, "abc")
+    for _ in range(8):
+        if not init:
+            made.answer("a", SetInit(("a",), is_first=True))
+        made.run(1)
+
+    assert [formed] * 3 == [made.status(name).cluster_id for name in "abc"]
+
+
+@pytest.mark.slow
+def test_seeds_form_nothing_while_a_member_contacts_them(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """Reinstalled seeds that hear their cluster but cannot reach it keep waiting, and say why."""
+    made = cluster()
+    formed = with_members(made, make_pool("blue", "10.0.0.0/24"), seeds="a,b,c")
+    made.drop = lambda name, send: name in "abc" and send.target.host not in "abc"
+    reinstall(made, "abc")
+    made.run(4 * REJOIN_S)
+
+    assert {formed} == ids(made)
+    assert "has contacted this daemon" in made.status("a").why_not_ready
+    made.drop = lambda _name, _send: False
+    made.run(2)
+    assert formed == made.status("a").cluster_id
+
+
+@pytest.mark.slow
+def test_new_seeds_form_beside_a_cluster_that_contacts_them(
+    cluster: MakeCluster, make_pool: MakePool
+) -> None:
+    """Seeds that only have the IP address of another cluster's lost member form their own cluster."""
+    made = cluster()
+    formed = with_members(made, make_pool("blue", "10.0.0.0/24"), seeds="a,b,c")
+    made.lose_disk("a")
+    made.add("y", seeds="x,y", join="a", pools=(make_pool("red", "10.1.0.0/24"),))
+    made.hosts["a"].settings = replace(
+        made.hosts["y"].settings, endpoint=Endpoint("a", 1), join=(), allocation=AllocationSettings()
+    )
+    made.hosts["a"].peer = Peer("x", 1)
+    made.start("a")
+    made.run(3 * REJOIN_S)
+
+    assert made.status("a").cluster_id not in {"", formed}
+    assert made.status("a").cluster_id == made.status("y").cluster_id

@@ -86,6 +86,18 @@ def test_the_first_forms_once_all_have_answered() -> None:
     assert isinstance(place.next(), Pause)
 
 
+@pytest.mark.parametrize("entry", [Entry("1"), Entry("1", str(ME))], ids=["empty", "founder"])
+def test_the_first_listens_for_members_outside_kubernetes(entry: Entry) -> None:
+    """A daemon neither nominates itself nor forms a cluster while an existing one may still contact it."""
+    place = Place(entry)
+    place.answer(place.node.now + 1000)
+    place.node = replace(place.node, is_listening=True)
+
+    assert {Pause} == {type(place.next(1.0)) for _ in range(20)}
+    place.node = replace(place.node, is_listening=False)
+    assert isinstance(place.next(1.0), WriteEntry | FormCluster)
+
+
 def test_an_answer_from_before_the_object_was_read_does_not_count() -> None:
     """
     A reply received before the ConfigMap was read is ignored.

@@ -138,7 +138,8 @@ class Cluster:
             consensus=consensus,
             pools=pools,
             gossip=GossipSettings.preset(self.preset),
-            allocation=AllocationSettings.preset(self.preset),
+            # Only the tests that reinstall seeds let them listen for an existing cluster.
+            allocation=replace(AllocationSettings.preset(self.preset), seeds_listen_s=0.0),
             keyring=self.keyring,
             stays_out=stays_out,
         )

@@ -35,6 +35,7 @@ from weaveipam.core.decisions.housekeeping import Housekeeping
 from weaveipam.core.decisions.inheritance import former_holders
 from weaveipam.core.decisions.names import orphaned_allocations
 from weaveipam.core.decisions.proposer import Proposer
+from weaveipam.core.forming.formation import Formation
 from weaveipam.core.forming.rollback import RollbackWitness
 from weaveipam.core.forming.seeds import Seeds
 from weaveipam.core.gossip.members import Members
@@ -203,6 +204,15 @@ DEFECTS = (
         Mutation(Seeds.decide, "names[1:]", "()"),
         caught_by="ownership uniqueness convergence",
         seed=1,
+    ),
+    defect(
+        "seeds-do-not-listen",
+        "Reinstalled seeds form a cluster as soon as they have met, before a member can contact them.",
+        Mutation(Formation.decide, "self.is_listening or self.refused", "self.refused"),
+        caught_by="ownership uniqueness convergence",
+        seed=1,
+        scenario="records-reinstalled-seeds",
+        nodes=7,
     ),
     defect(
         "first-donor-only",

@@ -6,9 +6,10 @@ member of a cluster responds, the daemon joins that cluster. Otherwise the first
 of the `consensus` election, becomes the *founder*. It creates the *genesis*, which consists of a random
 nonce, the founding members and the initial pools.
 
-A daemon that formed a cluster on its own would form a second one if it lost its disk. To prevent that,
-members *greet* (contact) a founder that is missing, and such a daemon listens for a few seconds before it
-forms a cluster.
+Daemons that formed a cluster would form a second one if they all lost their disks. To prevent that, members
+*greet* (contact) the founding members that are missing, and a daemon sends an inquiry to every member that
+greets it. A daemon *listens* for a few seconds after its start, and after each greeting that may come from
+its own cluster. It neither votes nor forms a cluster during that time.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from weaveipam.core.forming.election import FounderElection
 from weaveipam.core.forming.known_identities import KnownIdentities
 from weaveipam.core.forming.other_clusters import OtherClusters
 from weaveipam.core.forming.other_daemons import JOIN_ONLY, Init, OtherDaemon, OtherDaemons
-from weaveipam.core.forming.seeds import Seeds
+from weaveipam.core.forming.seeds import WHY_LISTENING, Seeds
 from weaveipam.core.protocol.effects import Durability, Persist, Report, SendMessage
 from weaveipam.core.protocol.messages import UNFORMED, Header
 from weaveipam.core.protocol.messages.forming import Inquiry, InquiryReply
@@ -70,6 +71,7 @@ class Formation:
         self._options = options
         self._inquiry_s = settings.inquiry_s
         self._listen_s = settings.listen_s
+        self._seeds_listen_s = settings.seeds_listen_s
         self._rng = rng
         self.known = KnownIdentities(me)
         self._others = OtherDaemons()
@@ -84,14 +86,19 @@ class Formation:
         self._has_reported_options = False
         """Whether a daemon with different bootstrap options has already been reported."""
         self._inquire_at = now
-        self._form_alone_at = now + settings.listen_s
-        """When this daemon may form a cluster on its own, unless it has found one by then."""
+        self._listen_until = -math.inf
+        """When this daemon stops listening for an existing cluster; `-math.inf` once it has stopped."""
+        self._start_listening(now)
+        self._last_greeter: Endpoint | None = None
+        """The member whose greeting has most recently made this daemon listen."""
+        self._declined: set[bytes] = set()
+        """The IDs of the clusters that have greeted this daemon, but of which it never was a member."""
         self._greeters: list[Endpoint] = []
         """
         The endpoints of cluster members that have contacted this daemon, and that it did not know before.
         """
-        self._founder = ""
-        """The name of the daemon that formed the cluster on its own; empty if several daemons formed it."""
+        self._founders: tuple[str, ...] = ()
+        """The names of the founding members of this daemon's cluster."""
         self.refused = ""
         """The reason why this daemon must not join the cluster that it has found; empty if it may join."""
         self._name_conflict_s = settings.name_conflict_s
@@ -129,7 +136,9 @@ class Formation:
             case SetWaitReason():
                 self._wait_reason = request.reason
             case SetInit(is_first=True):
-                self._is_first = not self.refused  # a refusal proves that a cluster exists
+                # A refusal proves that a cluster exists. The caller repeats the request until there is one.
+                self._end_listening(now)
+                self._is_first = not (self.refused or self.is_listening)
             case SetInit():
                 self._change_init(Init(request.seeds, request.consensus), now)
             case Join():
@@ -143,7 +152,25 @@ class Formation:
         self._seeds = Seeds(self._me, init, self._options.pools, self._others, self._rng)
         self._election = FounderElection(self._me, init.consensus, self._election.vote)
         self._has_reported_options = False
-        self._inquire_at, self._form_alone_at = now, now + self._listen_s
+        self._inquire_at = now
+        self._start_listening(now)
+
+    @property
+    def is_listening(self) -> bool:
+        """Whether this daemon must not form a cluster yet, because its earlier cluster may contact it."""
+        return self._listen_until > -math.inf
+
+    def _start_listening(self, now: float) -> None:
+        self._listen(now, self._listen_s if self._forms_alone else self._seeds_listen_s)
+
+    def _listen(self, now: float, duration_s: float) -> None:
+        if duration_s:
+            self._listen_until = max(self._listen_until, now + duration_s)
+
+    def _end_listening(self, now: float) -> None:
+        """Stops listening if the time is up."""
+        if self._listen_until <= now:
+            self._listen_until, self._last_greeter = -math.inf, None
 
     def set_endpoint(self, endpoint: Endpoint) -> None:
         """Changes this daemon's own endpoint."""
@@ -152,7 +179,7 @@ class Formation:
     def stop(self, genesis: ClusterGenesis) -> None:
         """Stops sending inquiries, because the daemon now belongs to the cluster with this genesis."""
         self._inquire_at = math.inf
-        self._founder = genesis.seeds[0].name if len(genesis.seeds) == 1 else ""
+        self._founders = tuple(seed.name for seed in genesis.seeds)
 
     def endpoints(self) -> tuple[Endpoint, ...]:
         """Returns the distinct endpoints of the `join` option and of all known identities, except its own."""
@@ -162,15 +189,15 @@ class Formation:
     @property
     def _inquiry_endpoints(self) -> tuple[Endpoint, ...]:
         """The endpoints to which inquiries are sent."""
-        return (*self.endpoints(), *self._greeters)
+        return tuple(dict.fromkeys((*self.endpoints(), *self._greeters)))
 
     def endpoints_to_greet(self, listening: frozenset[Endpoint]) -> set[Endpoint]:
         """
         Returns endpoints to contact because a daemon there may not know that this cluster exists.
 
         The result has one random endpoint that this daemon knows and at which no member is alive, if there is
-        one. If a single daemon formed the cluster and is missing, its endpoints are occasionally included
-        too, because it would form a second cluster if it has lost its disk.
+        one. The founding members and the first few `join` endpoints are occasionally included too if they are
+        missing, because those daemons would form a second cluster if they have lost their disks.
 
         Args:
             listening: The endpoints of all live members.
@@ -180,9 +207,11 @@ class Formation:
         )
         if not unused_endpoints:
             return set()
-        founder = unused_endpoints & self.known.endpoints_of(self._founder)
-        # Each member contacts the founder with a probability of `GREETERS` divided by the cluster size.
-        chosen = founder if self._rng.random() * len(listening) < GREETERS else set()
+        chosen: set[Endpoint] = set()
+        # Each member contacts them with a probability of `GREETERS` divided by the cluster size.
+        if self._rng.random() * len(listening) < GREETERS:
+            chosen.update(*map(self.known.endpoints_of, self._founders), self._options.join[:GREETERS])
+            chosen &= unused_endpoints
         return {self._rng.choice(sorted(unused_endpoints)), *chosen}
 
     @property
@@ -192,13 +221,15 @@ class Formation:
 
     def wake(self, now: float) -> list[Persist | SendMessage]:
         """Sends inquiries to all endpoints if they are due, and votes if possible."""
+        self._end_listening(now)
         steps: list[Persist | SendMessage] = []
         if self._inquire_at <= now:
             self._inquire_at = now + self._inquiry_s * self._rng.uniform(0.9, 1.1)
             for endpoint in self._inquiry_endpoints:
                 self._others.ask(endpoint)
-                # `back` tells the receiver that this inquiry is a reaction to its greeting.
-                inquiry = Inquiry(*self._options.init, back=endpoint in self._greeters)
+                # `back` tells the receiver that this inquiry is only a reaction to its greeting.
+                is_back = endpoint in self._greeters and endpoint not in self._options.join
+                inquiry = Inquiry(*self._options.init, back=is_back)
                 steps.append(SendMessage(endpoint, inquiry))
         return [*steps, *self._vote()]
 
@@ -225,16 +256,19 @@ class Formation:
         Handles a packet whose sender is not a member of this daemon's cluster.
 
         A packet from another cluster is reported at a limited rate. With each report the sender gets a reply,
-        because it may have no other way to learn of this cluster. If this daemon is about to form a cluster
-        on its own, it first sends an inquiry to the sender.
+        because it may have no other way to learn of this cluster. A daemon without a cluster sends an inquiry
+        to the sender instead, because it may have been a member.
 
         `genesis` is the genesis of this daemon's cluster, or None if it has no cluster. The other arguments
         are passed to `OtherClusters.heard`.
         """
-        if genesis is None and self._forms_alone and header.cluster_id != UNFORMED:
+        if genesis is None and header.cluster_id != UNFORMED:
             if header.endpoint not in self._inquiry_endpoints and len(self._greeters) < GREETERS:
                 self._greeters.append(header.endpoint)
-                self._inquire_at = now  # this daemon may have been a member
+                self._inquire_at = now
+            if header.cluster_id not in self._declined:
+                self._last_greeter = header.endpoint
+                self._listen(now, self._listen_s)
             return []
         reports = self.other_clusters.heard(header, source, ours, now)
         return [*reports, self.reply(header, genesis, in_use=False)] if reports else []
@@ -263,6 +297,8 @@ class Formation:
         warnings = self._record_daemon(header, Init(reply.seeds, reply.consensus))
         other = self._others.others.get(header.sender.name)
         if other is not None:
+            if not other.has_responded and header.sender.name in self._options.init.seeds:
+                self._listen(now, self._seeds_listen_s)  # the cluster may be able to reach only that seed
             other.has_responded, other.earlier, other.responded_at = True, reply.earlier, now
             other.vote = reply.vote
         return [*stored, *warnings, *self.compare_init(header, reply), *self._vote()]
@@ -302,6 +338,8 @@ class Formation:
         """Casts or updates this daemon's vote if possible, persists it, and sends it to the other voters."""
         if (
             not self._options.init.consensus
+            or self.is_listening
+            or self.refused
             or self._why_no_vote()
             or not self._election.update_vote(self._votes())
         ):
@@ -377,6 +415,12 @@ class Formation:
             return True
         return not reply.back and (bool(self._other_join_endpoints) or not self._forms_alone)
 
+    def decline(self, cluster_id: bytes) -> None:
+        """Records that this daemon may not join a cluster, whose greetings then no longer delay it."""
+        if len(self._declined) < GREETERS:
+            self._declined.add(cluster_id)
+        self._last_greeter = None
+
     @property
     def _forms_alone(self) -> bool:
         """Whether this daemon is configured to form a cluster without any other daemon."""
@@ -386,7 +430,8 @@ class Formation:
         """Returns the genesis of a new cluster if this daemon may form one now, and otherwise None."""
         if self._is_first:
             return self._seeds.new_genesis()
-        if self._forms_alone and (now < self._form_alone_at or self.refused):
+        self._end_listening(now)
+        if self.is_listening or self.refused:
             return None
         if not self._options.init.consensus:
             return self._seeds.decide([*self._other_join_endpoints, *self._greeters])
@@ -402,14 +447,25 @@ class Formation:
         """Explains why this daemon belongs to no cluster yet, and what the operator can do."""
         return (
             self.refused
+            or self._describe_greeter()
             or self._wait_reason
             or self._bootstrap_status() + self._others.describe_unresponsive(self.endpoints())
+        )
+
+    def _describe_greeter(self) -> str:
+        if self._last_greeter is None:
+            return ""
+        return (
+            f"a member of a cluster at {self._last_greeter} has contacted this daemon, which is asking "
+            "whether it belongs to that cluster; if this persists, open the member's port in firewalls"
         )
 
     def _bootstrap_status(self) -> str:
         init = self._options.init
         if init.consensus:
-            why = self._why_no_vote() or self._election.why(self._votes())
+            why = self._why_no_vote() or (
+                WHY_LISTENING if self.is_listening else self._election.why(self._votes())
+            )
             return f"{why}{self._others.describe_conflicting_options(init)}"
         if not init.seeds:
             endpoints = ", ".join(map(str, self.endpoints())) or "nobody: give --join"

@@ -5,7 +5,7 @@ The seed whose name sorts first creates the *genesis*, the cluster's initial sta
 seed has responded that it belongs to no cluster, has the same seed list, and knows no earlier identity of the
 first seed. One seed list therefore cannot produce two clusters: the first seed persists the new cluster
 before any other daemon learns of it, and if it later loses its disk, the other seeds know its earlier
-identity.
+identity. If all seeds lose their disks, only the other members can stop them (see `formation.py`).
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from weaveipam.core.protocol.values import ClusterGenesis, Endpoint, Pool
 
 GENESIS_NONCE_BYTES = 16
 """The length of the random value that makes each cluster's genesis unique."""
+WHY_LISTENING = "waiting a few seconds in case this daemon belongs to an existing cluster"
 
 
 class Seeds:
@@ -48,8 +49,8 @@ class Seeds:
     def why(self, join_others: Sequence[Endpoint]) -> str:
         """Explains why no cluster has been formed yet, and what the operator can do."""
         message = f"waiting for seed {self._init.seeds[0]} to form the cluster"
-        if self._init.seeds == (self._me.name,):
-            message = "waiting a few seconds in case this daemon belongs to an existing cluster"
+        if self._init.seeds[0] == self._me.name:
+            message = WHY_LISTENING
         return self._missing(join_others) or message
 
     def new_genesis(self, others: Iterable[Peer] = ()) -> ClusterGenesis:

@@ -106,6 +106,7 @@ class Joiner:
             report = Report.error("name-in-use", detail=why, seen_by=str(header.sender))
             return [report] if why != before else []
         if not self._formation.may_join(reply):
+            self._formation.decline(header.cluster_id)
             return []
         if reply.earlier is not None and reply.earlier > self._me:
             return [TakeNewIdentity("the cluster knows a later identity of this daemon", reply.earlier)]

@@ -480,8 +480,16 @@ class Queries:
         me = self._gossip.members.me
         alive = self._gossip.members.alive_count if self._cluster_id else 0
         unformed_peers = () if self._cluster_id else self._formation.answered()
+        is_listening = not self._cluster_id and self._formation.is_listening
         return FormationStatus(
-            now, self._me, me.endpoint, self._cluster_id.hex(), alive, unformed_peers, self._checked_at
+            now,
+            self._me,
+            me.endpoint,
+            self._cluster_id.hex(),
+            alive,
+            unformed_peers,
+            self._checked_at,
+            is_listening,
         )
 
     def _state(self, now: float) -> tuple[str, str]:

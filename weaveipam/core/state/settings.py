@@ -64,6 +64,12 @@ class AllocationSettings:
 
     Members contact the endpoint of a lost member every five seconds.
     """
+    seeds_listen_s: float = 6.0
+    """
+    How long daemons with empty disks listen for their earlier cluster before they may form one together.
+
+    The preset `test` does not wait, because a useful time would be longer than most tests.
+    """
     name_conflict_s: float = 120.0
     """
     How long a daemon waits for its name to become available before it gives up.
@@ -163,6 +169,7 @@ class AllocationSettings:
                 repeat_s=1.0,
                 inquiry_s=2.0,
                 listen_s=20.0,
+                seeds_listen_s=20.0,
                 name_conflict_s=900.0,
                 recently_heard_s=15.0,
                 member_check_s=30.0,
@@ -174,6 +181,7 @@ class AllocationSettings:
                 repeat_s=0.1,
                 inquiry_s=0.1,
                 listen_s=0.2,
+                seeds_listen_s=0.0,
                 name_conflict_s=30.0,
                 leave_pause_s=0.5,
                 coalesce_s=0.3,

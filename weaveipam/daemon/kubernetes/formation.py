@@ -21,7 +21,8 @@ That is sufficient as long as the ConfigMap exists. But users may delete it, rei
 the API server from a backup. So only the first daemon by name nominates itself, and only when two conditions
 hold: as many daemons are listed as the DaemonSet wants, and each of them has replied, after the entry was
 read, that it belongs to no cluster. A daemon whose store contains a cluster never forms another one. Instead,
-it writes its cluster's ID into an empty entry.
+it writes its cluster's ID into an empty entry. Members outside Kubernetes are not listed, so the founder also
+listens for them for a few seconds after its start (see `weaveipam.core.forming.formation`).
 
 Failures
 --------
@@ -280,7 +281,7 @@ class FormationPlanner:
             # If an operator has specified only the name, add the incarnation before forming the cluster.
             if self.entry.founder != me:
                 return WriteEntry(replace(self.entry, founder=me))
-            if self._form_at + PAUSE_S <= node.now:
+            if self._form_at + PAUSE_S <= node.now and not node.is_listening:
                 self._form_at = node.now
                 return FormCluster()
         return self._plan_as_founder(node, self.entry) if will_nominate else Pause(self._pause_s)
@@ -289,7 +290,7 @@ class FormationPlanner:
         """Returns the would-be founder's next step. It nominates itself once no daemon can have a cluster."""
         assert self._entry_at is not None
         self.awaited = self.unresponsive_since(self._entry_at, node)
-        if self.awaited:
+        if self.awaited or node.is_listening:
             return Pause(REPLY_POLL_S)
         if self._counted_at < self._agents_at:
             return CountAgents()

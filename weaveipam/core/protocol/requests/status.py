@@ -178,3 +178,5 @@ class FormationStatus:
     """The unformed daemons that have responded, sorted by name. Empty once this daemon is in a cluster."""
     checked_at: float = 0.0
     """When a cluster-wide `check` last queried this daemon's problems and keys, or 0 if none has."""
+    is_listening: bool = False
+    """Whether the daemon forms no cluster yet, because an existing one may still contact it."""

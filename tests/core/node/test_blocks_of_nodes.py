@@ -17,10 +17,18 @@ from weaveipam.core.protocol import codec
 from weaveipam.core.protocol.messages.anti_entropy import Sync
 from weaveipam.core.protocol.messages.transfer import Grant, GrantAck, PieceRequest
 from weaveipam.core.protocol.requests import Reason, Refusal
-from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release, Want
+from weaveipam.core.protocol.requests.allocation import (
+    Allocate,
+    Allocated,
+    Gateways,
+    GetAllocations,
+    Release,
+    Want,
+)
 from weaveipam.core.protocol.requests.conflicts import GetCheck
 from weaveipam.core.protocol.requests.membership import Leave, RemovePeers
 from weaveipam.core.protocol.requests.pools import ChangePool, PoolChanged
+from weaveipam.core.protocol.requests.settings import SetPodCidrs
 from weaveipam.core.protocol.values import NAMES, HeldBlock, NodeBlock, Pool, PoolRange, RingId
 from weaveipam.core.state.node_blocks import block_size, blocks_of, ranges_of
 
@@ -429,3 +437,108 @@ def test_a_held_block_waits_for_its_node(cluster: MakeCluster, make_pool: MakePo
     )
     assert ["a", "z"] == [block.node for block in pool.held_blocks]
     assert () == with_hold(pool, ()).held_blocks
+
+
+BRIDGED = parse_pool({"name": "pods", "ranges": ["10.244.0.0/27", "10.244.0.32/28"], "gateway": "none"})
+"""A pool without a gateway, with room for three blocks."""
+BRIDGED_BLOCKS = replace(BRIDGED, per_node=(NodeBlock(Family.V4, 28, gateway=False),))
+THIRD_BLOCK = parse_cidr("10.244.0.32/28")[1]
+THIRD_GATEWAY = "gateway/pods/10.244.0.33"
+
+
+def start_pod(cluster: Cluster, name: str) -> str:
+    """Starts a pod behind a bridge that is the gateway of its node's block. Returns the pod's address."""
+    request = Allocate("pod", gateways=Gateways("pods", first=True), wait_s=20.0)
+    answer = cluster.answer(name, request, wait_s=25.0)
+    assert isinstance(answer, Allocated), answer
+    return format_address(Family.V4, answer.allocation.addresses[0].range.start)
+
+
+def keys(cluster: Cluster, name: str) -> set[str]:
+    """The keys of a daemon's allocations."""
+    return {allocation.key for allocation in cluster.answer(name, GetAllocations()).allocations}
+
+
+def with_gateway_at_c(cluster: MakeCluster, setup: str) -> Cluster:
+    """A cluster in which c has the last of three blocks, and has reserved that block's gateway."""
+    made = formed(cluster, "abc", BRIDGED if setup == "added" else BRIDGED_BLOCKS)
+    if setup == "added":  # as after a migration from host-local, which gives each host a range
+        want = Want(Family.V4, within=(THIRD_BLOCK,))
+        gateways = Gateways("pods", ((Family.V4, THIRD_BLOCK.start + 1),))
+        made.allocate("c", "pod", Allocate("pod", wants=(want,), gateways=gateways, durable=False))
+        made.run(5)
+        assert isinstance(made.answer("a", ChangePool("pods", BRIDGED, BRIDGED_BLOCKS)), PoolChanged)
+    else:
+        start_pod(made, "c")
+    made.run(20)
+    if setup == "pod_cidr":
+        for name, cidr in zip("abc", ("10.244.0.0/28", "10.244.0.16/28", "10.244.0.32/28"), strict=True):
+            made.answer(name, SetPodCidrs(((Family.V4, parse_cidr(cidr)[1]),)))
+        change = ChangePool("pods", BRIDGED_BLOCKS, replace(BRIDGED_BLOCKS, pod_cidr=True))
+        assert isinstance(made.answer("a", change), PoolChanged)
+        made.run(5)
+    assert "10.244.0.32/28" == blocks(made, "a", BRIDGED_BLOCKS)["c"]
+    assert THIRD_GATEWAY in keys(made, "c")
+    return made
+
+
+def remove_c(cluster: Cluster) -> None:
+    """Stops c and removes it, so that another member inherits its gateway."""
+    cluster.crash("c")
+    cluster.run(8)
+    cluster.answer("a", RemovePeers(("c",)))
+    cluster.run(20)
+    assert THIRD_GATEWAY in keys(cluster, "a") | keys(cluster, "b")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("setup", ["created", "added", "pod_cidr"])
+@pytest.mark.parametrize("leaves", [False, True], ids=["removed", "left"])
+def test_a_gateway_moves_with_its_block(cluster: MakeCluster, setup: str, leaves: bool) -> None:
+    """The node that replaces another gets its block, in which the gateway stays reserved for all clients."""
+    made = with_gateway_at_c(cluster, setup)
+    if leaves:
+        made.answer("c", Release("pod"))
+        made.ask("c", Leave())
+        made.run(30)
+    else:
+        remove_c(made)
+    made.add("d", join="a")
+    made.answer("d", SetPodCidrs(((Family.V4, THIRD_BLOCK),)))
+    made.run(20)
+
+    assert {THIRD_GATEWAY} == keys(made, "d")
+    assert not keys(made, "a") | keys(made, "b")
+    assert parse_cidr(f"{start_pod(made, 'd')}/32")[1].start > THIRD_BLOCK.start + 1
+    assert free_of_problems(made, "abd")
+
+
+@pytest.mark.slow
+def test_a_block_with_a_gateway_is_not_used_before_its_grant(cluster: MakeCluster) -> None:
+    """A node that learns of its block only from gossip allocates nothing, as it does not know the gateway."""
+    made = with_gateway_at_c(cluster, "created")
+    remove_c(made)
+    made.lose(Grant)
+    made.add("d", join="a")
+    made.run(30)
+    owners = {run.owner.name for run in Ring.of(made.ring("d", V4).runs).within(THIRD_BLOCK)}
+    assert "d" in owners
+    assert isinstance(made.answer("d", Allocate("early", wait_s=1.0)), Refusal)
+    made.lose()
+    made.run(60)
+
+    assert {THIRD_GATEWAY} == keys(made, "d")
+    assert "10.244.0.34" == start_pod(made, "d")
+
+
+@pytest.mark.slow
+def test_a_removed_node_gets_its_block_again_despite_its_gateway(cluster: MakeCluster) -> None:
+    """A removed node that returns gets its block and the gateway, and nobody reports a duplicate IP."""
+    made = with_gateway_at_c(cluster, "created")
+    remove_c(made)
+    made.start("c")
+    made.run(30)
+
+    assert "10.244.0.32/28" == blocks(made, "a", BRIDGED_BLOCKS)["c"]
+    assert {"pod", THIRD_GATEWAY} == keys(made, "c")
+    assert "address-in-use-twice" not in made.events()

@@ -449,7 +449,11 @@ DEFECTS = (
     defect(
         "moving-name-not-protected",
         "The address of a sticky name is free at its receiver, although its grant is still under way.",
-        Mutation(take_contents, "any(allocation.name for allocation in allocations.values())", "False"),
+        Mutation(
+            take_contents,
+            "any(each.name or not belongs_to_node(each) for each in allocations.values())",
+            "False",
+        ),
         caught_by="names",
         seed=3,
         nodes=3,

@@ -39,6 +39,7 @@ from random import Random
 from ring.address import Range, meeting, subtract, union
 from ring.ring import Peer
 from weaveipam.core.protocol.effects import Durability, Level, Persist, Publish, Report, SendMessage, Step
+from weaveipam.core.protocol.keys import GATEWAY
 from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.anti_entropy import Ownership
 from weaveipam.core.protocol.messages.transfer import (
@@ -176,15 +177,19 @@ class Donor:
         return self.grant(request.ring, addresses, header.sender, request.request, now, cooling)
 
     def move_name(self, allocation: Allocation, receiver: Peer, now: float, request: int) -> list[Step]:
-        """
-        Transfers all addresses of a sticky name to another daemon.
-
-        Only the receiver gossips the new ownership, so no other member hears of it before the grant has
-        arrived.
-        """
+        """Transfers all addresses of a sticky name to another daemon."""
         bundle = RangeBundle(receiver, tuple(sorted(allocation.ranges)))
-        steps = self.transfer(bundle, now, request, "name-moved")
-        return [step for step in steps if not isinstance(step, Publish)]
+        return self._transfer_without_gossip(bundle, now, request, "name-moved")
+
+    def _transfer_without_gossip(
+        self, bundle: RangeBundle, now: float, request: int, event: str
+    ) -> list[Step]:
+        """
+        Transfers ranges with their allocations, and leaves it to the receiver to gossip the new ownership.
+
+        So no other member hears of the transfer before the grant has arrived.
+        """
+        return [step for step in self.transfer(bundle, now, request, event) if not isinstance(step, Publish)]
 
     def follow_decisions(self) -> list[Step]:
         """
@@ -285,6 +290,9 @@ class Donor:
         # could swap pieces forever.
         if wins_tie or not self._is_free(pool_slice, request.piece, header.sender):
             return refuse(header, request, RefusalReason.NONE_FREE)
+        if self._local.allocations.within(pool_slice.ring, request.piece):  # gateways move with their block
+            bundle = RangeBundle(header.sender, ((pool_slice.ring, request.piece),))
+            return self._transfer_without_gossip(bundle, now, request.request, "space-granted")
         # Any loan in the piece is to the sender, because `_is_free` would otherwise have returned False.
         lent = meeting(self._local.loans.ranges(pool_slice.ring), request.piece)
         spaces = self._local.pools.spaces_in(pool_slice.ring, request.piece)
@@ -304,6 +312,7 @@ class Donor:
         In a `per_node` pool, the range must not overlap this daemon's own block. It may contain addresses
         that `requester` is already using (which are *lent* to it), but no other addresses in use. Such a
         range is the requester's former block, so it may also be in the cooldown that follows a removal.
+        It may also contain gateways, because the next node that gets a block needs the same ones.
         """
         pool_space = self._local.pools.spaces.get(pool_slice)
         if pool_space is None:
@@ -319,11 +328,15 @@ class Donor:
             return False
         loans = self._local.loans.meeting(pool_slice.ring, addresses)
         lent = [loan.loan.range for loan in loans if loan.holder == requester]
-        if self._local.allocations.within(pool_slice.ring, addresses):
+        allocations = self._local.allocations.within(pool_slice.ring, addresses)
+        if not all(_is_gateway(allocation) for allocation in allocations):
+            return False
+        gateways = [part for allocation in allocations for _, part in allocation.ranges]
+        if any(meeting(self._local.cooldowns.withheld(pool_slice.ring), part) for part in gateways):
             return False
         return all(
             self._is_unused(pool_slice.ring, part, may_cool=bool(lent))
-            for part in subtract([addresses], lent)
+            for part in subtract([addresses], (*lent, *gateways))
         )
 
     def _is_unused(self, ring: RingId, addresses: Range, *, may_cool: bool) -> bool:
@@ -377,6 +390,12 @@ class Donor:
             and (meeting(lent, addresses) or self._local.allocations.at(request.ring, addresses.start))
             for addresses in request.within
         )
+
+
+def _is_gateway(allocation: Allocation) -> bool:
+    """Returns whether an allocation only reserves a gateway, and so can move with its block."""
+    sizes = [part.size for _, part in allocation.ranges]
+    return allocation.key.startswith(GATEWAY) and allocation.durable and sizes == [1]
 
 
 def refuse(

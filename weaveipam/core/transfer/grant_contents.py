@@ -10,8 +10,9 @@ The change of owner is also recorded in the ring, the replicated map from addres
 deliver the new ring entry before the grant, and the receiver would then mistake allocated addresses for free
 ones. So the receiver does not use a range that may contain allocations until its grant has arrived, and
 `LocalState.awaited` returns the ranges that are in this state. A range may contain allocations if the donor
-is leaving the cluster, or if it moves with a sticky name (see `state/sticky_names.py`). The donor signals the
-second case in the version number of the ring entry (see `ring.changes.may_move_name`).
+is leaving the cluster, if it moves with a sticky name (see `state/sticky_names.py`), or if it is part of a
+`per_node` block with a gateway. The donor signals the last two cases in the version number of the ring entry
+(see `ring.changes.may_move_name`).
 
 When the grant of an awaited range arrives, the receiver rewrites the ring entry with itself as the author.
 The new entry is durable proof that the grant was accepted, so even after a crash, a retransmitted grant
@@ -33,7 +34,7 @@ from weaveipam.core.protocol.name_pools import describe_address_ranges
 from weaveipam.core.protocol.records import Departing, Leased, Lent, Record
 from weaveipam.core.protocol.values import NAMES, Allocation, CoolingRange, RingId
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.replicas import inherited_from, renamed_key
+from weaveipam.core.state.replicas import belongs_to_node, inherited_from, renamed_key
 from weaveipam.core.state.rings import RingChange, combine
 from weaveipam.core.state.sticky_names import can_adopt, is_already_here, lose_name
 
@@ -78,7 +79,7 @@ def take_contents(
             ]
             local.pools.lose(ring, addresses)
             local.changes.lost.append((ring, addresses))
-    moves_name = any(allocation.name for allocation in allocations.values())
+    moves_name = any(each.name or not belongs_to_node(each) for each in allocations.values())
     changes = [
         _reassign(local, ring, ranges, receiver, moves_name=moves_name) for ring, ranges in parts.items()
     ]
@@ -293,6 +294,9 @@ def _receive_allocation(
     must_be_new = ranges[-1:] if allocation.is_idle else ranges
     if any(subtract([addresses], union(new_ranges.get(ring, ()))) for ring, addresses in must_be_new):
         return None, []  # a retransmitted grant: the allocation may have been released since
+    existing = local.allocations.get(allocation.network, allocation.key)
+    if not belongs_to_node(allocation) and existing is not None and existing.ranges == ranges:
+        return None, []  # this daemon had reserved the gateway before it was removed
     if allocation.is_idle and not can_adopt(local, allocation):
         return None, [] if is_already_here(local, allocation) else [lose_name(local, allocation)]
     if allocation.lacks_idle_timestamp:  # COMPAT(0.3.0, stored): its pending grants and records have no date

@@ -576,6 +576,8 @@ WORLDS: Mapping[str, World] = MappingProxyType(
         "missed": _MISSED,
         "parked": parked.PARKED,
         "renewed": parked.RENEWED,
+        "epoch-kept": parked.EPOCH_KEPT,
+        "either-renewal": replace(parked.PARKED, owners="xb", keeps_epochs=True, coalesces=True),
         "third-node": parked.THIRD_NODE,
         "late-grant": parked.LATE_GRANT,
         "lost-majority": _LOST_MAJORITY,

@@ -57,6 +57,8 @@ def choices(world: World, shell: Shell, member: Member, scene: Scene) -> Iterato
         yield f"{me} coalesces its runs", partial(shell.coalesce, member)
     if member.acceptor.config.absent:
         yield f"{me} renews its tokens", partial(shell.renew, member)
+        if world.keeps_epochs:
+            yield f"{me} renews only its generations", partial(shell.renew, member, keeps_epochs=True)
     if me in world.newcomers:
         yield f"{me} asks to be admitted", partial(shell.request_admission, member)
     # After a loss of quorum, the surviving members skip `SURVIVORS_SKIP` decision numbers. The skipped

@@ -71,6 +71,14 @@ RENEWED = replace(
 )
 """The owner, x, has renewed its token. p may propose a decision, which clears its mark."""
 
+EPOCH_KEPT = replace(
+    PARKED,
+    keeps_epochs=True,
+    proposers="ap",
+    script=(*_MARKED, *_catch_up_steps("x"), "x renews only its generations"),
+)
+"""x has renewed its token with epoch 0, so its statement looks like one of the decision that marked p."""
+
 MARK_UNKNOWN = replace(PARKED, script=(*_MARKED, "x grants 0 to p", "p hears from x: 0", "x crashes"))
 """x has granted its address to p without knowing of the mark, and has crashed. Only p knows of the grant."""
 

@@ -24,7 +24,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass, replace
 
 from ring.address import Range
-from ring.changes import coalesce, grant
+from ring.changes import coalesce, grant, renew
 from ring.merge import merge
 from ring.ring import Peer, Ring, Run
 from simulations.explorer import names
@@ -151,17 +151,19 @@ class Shell:
         delta = coalesce(member.ring, member.me, Range(0, RING.family.size))
         return self._publish(member, delta) if member.is_running and delta else None
 
-    def renew(self, member: Member) -> Step | None:
+    def renew(self, member: Member, *, keeps_epochs: bool = False) -> Step | None:
         """
         Raises the tokens that predate the latest decision to mark a member as absent.
 
-        A raised token proves that the address was not transferred to the absent member.
+        A raised token proves that the address was not transferred to the absent member. With `keeps_epochs`,
+        only the generation rises, as in a `per_node` pool in which the member has no block.
         """
+        restate = renew if keeps_epochs else coalesce
         marked_at = max(member.acceptor.config.absent_since.values())
         single = (
             Range(address, address + 1) for address in member.owned() if self._has_received(member, address)
         )
-        delta = Ring.of(run for part in single for run in coalesce(member.ring, member.me, part, marked_at))
+        delta = Ring.of(run for part in single for run in restate(member.ring, member.me, part, marked_at))
         return self._publish(member, delta) if delta else None
 
     def request_admission(self, member: Member) -> Step | None:

@@ -59,6 +59,8 @@ class World:
     """The number of decisions after which members stop proposing."""
     coalesces: bool = False
     """Whether members may merge adjacent ranges that they own."""
+    keeps_epochs: bool = False
+    """Whether a member may also renew its tokens without raising their epochs."""
     restarts: bool = False
     """Whether members may restart, and so lose the state that is not on disk."""
     idle_decisions_max: int = 0

@@ -439,6 +439,33 @@ def test_a_held_block_waits_for_its_node(cluster: MakeCluster, make_pool: MakePo
     assert () == with_hold(pool, ()).held_blocks
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("cause", ["absence", "release"])
+def test_an_heir_claims_no_block_by_raising_its_tokens(cluster: MakeCluster, cause: str) -> None:
+    """An heir without a block still has none after it has renewed its tokens or released an inherited key."""
+    pool = divided(["10.244.0.0/23", "10.244.2.0/24"], 24)
+    made = formed(cluster, "bcd", pool)
+    old = {key: made.allocate("c", key, Allocate(key, durable=True)).addresses for key in ("vm", "other")}
+    made.add("a", join="b")
+    made.run(10)
+    made.crash("c")
+    made.run(8)
+    made.answer("b", RemovePeers(("c",)))
+    made.run(10)
+    assert {"vm", "other"} == keys(made, "a")
+    if cause == "absence":
+        made.crash("d")
+    else:
+        made.answer("a", Release("other"))
+    made.run(60)
+    assert "a" not in blocks(made, "b", pool)
+    made.start("c")
+    made.run(30)
+
+    assert "10.244.1.0/24" == blocks(made, "b", pool)["c"]
+    assert old["vm"] == made.allocate("c", "vm", Allocate("vm", durable=True)).addresses
+
+
 BRIDGED = parse_pool({"name": "pods", "ranges": ["10.244.0.0/27", "10.244.0.32/28"], "gateway": "none"})
 """A pool without a gateway, with room for three blocks."""
 BRIDGED_BLOCKS = replace(BRIDGED, per_node=(NodeBlock(Family.V4, 28, gateway=False),))

@@ -315,6 +315,15 @@ DEFECTS = (
         scenario="records-plain-loss",
     ),
     defect(
+        "renewal-claims-block",
+        "An heir without a block claims the inherited one when it renews its tokens, and so keeps its keys.",
+        Mutation(LocalState.coalesce, "unclaimed_ranges(..., ..., ..., ..., ...)", "()"),
+        caught_by="records",
+        seed=1,
+        nodes=4,
+        scenario="records-heir-renews",
+    ),
+    defect(
         "cluster-key-only-at-holder",
         "A daemon rejects a cluster-wide key whose allocation is at another daemon.",
         Mutation(ClusterKeys.receive_from_holder, "request.cluster_wide and has_key", "False"),

@@ -14,10 +14,10 @@ from __future__ import annotations
 
 import math
 from collections import OrderedDict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 
-from ring.address import Range
-from ring.changes import coalesce
+from ring.address import Range, meeting, subtract
+from ring.changes import coalesce, renew
 from ring.ring import EMPTY, Peer, Ring, Run
 from weaveipam.core.protocol.values import RingId
 
@@ -79,7 +79,14 @@ class Coalescer:
             del self._due[key]
             yield key
 
-    def build_change(self, ring: RingId, owners: Ring, addresses: Range, generation_min: int) -> Ring:
+    def build_change(
+        self,
+        ring: RingId,
+        owners: Ring,
+        addresses: Range,
+        generation_min: int,
+        keeps_epochs: Sequence[Range] = (),
+    ) -> Ring:
         """
         Returns the ring change that merges a range with up to `RUNS_MAX` runs on each side.
 
@@ -90,10 +97,16 @@ class Coalescer:
             owners: This daemon's replica of the ring.
             addresses: A range that this daemon has gained.
             generation_min: Tokens with a lower generation are renewed; see `ring.changes.coalesce`.
+            keeps_epochs: The sorted, disjoint ranges whose runs are only renewed, and not merged.
         """
         if not all(self._restatable(ring, run) for run in owners.within(addresses) if run.owner == self._me):
             return EMPTY
-        return coalesce(owners, self._me, self._neighbourhood(ring, owners, addresses), generation_min)
+        within = self._neighbourhood(ring, owners, addresses)
+        changes = (
+            *(coalesce(owners, self._me, part, generation_min) for part in subtract([within], keeps_epochs)),
+            *(renew(owners, self._me, part, generation_min) for part in meeting(keeps_epochs, within)),
+        )
+        return Ring.of(sorted(run for change in changes for run in change))
 
     def _neighbourhood(self, ring: RingId, owners: Ring, addresses: Range) -> Range:
         """Extends a range over the adjacent runs that this daemon may restate."""

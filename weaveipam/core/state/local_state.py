@@ -58,6 +58,7 @@ from weaveipam.core.state.inspections import Inspections
 from weaveipam.core.state.lost_names import LostNames
 from weaveipam.core.state.membership_view import Advise, no_advice
 from weaveipam.core.state.name_store import NameStore, Place
+from weaveipam.core.state.node_blocks import unclaimed_ranges
 from weaveipam.core.state.pools import Pools, PoolSlice
 from weaveipam.core.state.readiness import Readiness
 from weaveipam.core.state.replicas import as_claimed, is_durable_record, record_place
@@ -783,7 +784,10 @@ class LocalState:
         removed = 0
         for ring, addresses in self._coalescer.take_due(now):
             before = self.rings[ring]
-            merged = self._coalescer.build_change(ring, before, addresses, generation_min)
+            per_node = (self.pools[name] for name in self.pools.per_node_pools)
+            pools = [pool for pool in per_node if pool.network == ring.network]
+            unclaimed = unclaimed_ranges(before, pools, ring.family, self.me, addresses)
+            merged = self._coalescer.build_change(ring, before, addresses, generation_min, unclaimed)
             if not merged:
                 continue
             change = self.merge(ring, merged)

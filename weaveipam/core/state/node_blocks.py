@@ -7,6 +7,7 @@ of the blocks. Instead, a daemon *claims* a block by rewriting the block's entry
 
 So among the blocks that a daemon owns completely and whose entries it wrote itself, its own block is the one
 with the highest epoch. If several qualify, the lowest block counts. All other blocks are *spare*.
+Epoch 0 is no claim, so a daemon without a block must not raise the epoch of a whole block for other reasons.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Collection, Container, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from ring.address import Family, Range, union
+from ring.address import Family, Range, subtract, union
 from ring.ring import Peer, Ring, Run, Token
 from weaveipam.core.protocol.values import NodeBlock, Pool
 
@@ -145,6 +146,24 @@ def claim(ring: Ring, areas: Sequence[Range], block: Range, me: Peer) -> Ring:
     runs = list(ring.within(block))
     assert all(run.owner == me for run in runs), "a claim of somebody else's addresses"
     return Ring.of(Run(run.start, run.stop, Token(run.token.generation, epoch), me, me) for run in runs)
+
+
+def unclaimed_ranges(
+    ring: Ring, pools: Iterable[Pool], family: Family, me: Peer, changed: Range
+) -> tuple[Range, ...]:
+    """
+    Returns the sorted ranges whose epochs a daemon must keep, because it would otherwise claim a block.
+
+    These are the ranges of the `pools` in which it has no block. If `changed` is smaller than a block, such
+    as a released address, the daemon may still merge the runs of that block, apart from its first address.
+    """
+    ranges: list[Range] = []
+    for pool in pools:
+        areas, size = ranges_of(pool, family), block_size(pool, family)
+        if size and block_of(me, ring, areas, size) is None:
+            start = changed.start // size * size
+            ranges += subtract(areas, [Range(start + 1, start + size)] if changed.size < size else [])
+    return union(ranges)
 
 
 def spare_blocks(

@@ -2,8 +2,8 @@
 Detects when a cluster has been healthy for long enough to have replicated its durable records.
 
 A cluster is healthy if at least two daemons are serving, all members are running and connected, none is
-leaving, and every lost identity has been removed. The monitor tells the checkers about such periods with
-`Replicated` facts.
+leaving or stalled, and every lost identity has been removed. The monitor tells the checkers about such
+periods with `Replicated` facts.
 """
 
 from __future__ import annotations
@@ -24,6 +24,12 @@ from weaveipam.core.protocol.values import UNCONFIRMED
 
 CHECK_S = 0.5
 """Seconds between two checks."""
+STALL_S = 1.0
+"""
+The duration from which a commit counts as a fault. It exceeds `CHECK_S`, so that a check sees the commit.
+
+The durations of fsync have a long tail, so even a disk that is not slow stalls its daemon now and then.
+"""
 REPLICATION_REPEATS = 40
 """The time allowed for replication, in units of `repeat_s`. The longest backoff is 16 of these units."""
 
@@ -115,6 +121,8 @@ class HealthMonitor:
                 return f"{machine.name} is down or paused"
             if machine.disk.slowness > 1 or machine.processor.slowness > 1:
                 return f"{machine.name} is slow"
+            if machine.disk.current_commit_s >= STALL_S:
+                return f"{machine.name} is waiting for its disk"
         links = (network.quality_between(one.name, other.name) for one, other in permutations(machines, 2))
         if network.is_cut or any(quality != Quality() for quality in links):
             return "the network is impaired"

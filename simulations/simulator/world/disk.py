@@ -98,6 +98,7 @@ class Disk:
         self._unsynced: deque[_Commit] = deque()
         """The finished commits that are still only in the page cache, oldest first."""
         self._in_progress: tuple[_Commit, Durability] | None = None
+        self._last_commit_s = 0.0
         self._open = self._failed = self._full = self._damaged = self._torn = False
 
     def open(self) -> Opened:
@@ -146,7 +147,13 @@ class Disk:
             raise StorageError("cannot write to the store (disk is full): free some space and start again")
         durability = max((persist.durability for persist in persists), default=Durability.PROCESS)
         self._in_progress = commit, durability
-        return min(commit_s(durability, self._rng, self.slowness), self.longest_s)
+        self._last_commit_s = min(commit_s(durability, self._rng, self.slowness), self.longest_s)
+        return self._last_commit_s
+
+    @property
+    def current_commit_s(self) -> float:
+        """The whole duration of the commit that is in progress, or 0 if there is none."""
+        return 0.0 if self._in_progress is None else self._last_commit_s
 
     def finish(self) -> None:
         """Finishes the current commit. A `HOST` commit also moves all earlier commits to stable storage."""

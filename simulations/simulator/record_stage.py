@@ -21,6 +21,7 @@ from simulations.simulator.health import CHECK_S, HealthMonitor
 from simulations.simulator.record_clients import RecordClient, RecordClients
 from simulations.simulator.releases import PREVIOUS
 from simulations.simulator.world.machine import Machine
+from simulations.simulator.world.views import addresses_of
 from weaveipam.core.protocol.codec import WIRE
 from weaveipam.core.protocol.requests.conflicts import Conflicts, GetConflicts
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
@@ -165,8 +166,10 @@ class RecordStage:
         for client in self.clients.by_key.values():
             if client.node == name:
                 # A key that is still labelled with its node goes back there when the node returns.
-                holders = (host.name for host, it in self.clients.find(client) if not inherited_from(it))
-                client.node = next(holders, name)
+                found = [(host.name, it) for host, it in self.clients.find(client) if not inherited_from(it)]
+                # A restored daemon can list the key too, with the addresses that it had before a release.
+                current = [holder for holder, it in found if addresses_of(it) == client.addresses]
+                client.node = next(iter(current or [holder for holder, _ in found]), name)
         self.repeat_all()
 
     def stranded_keys(self, name: str) -> list[str]:

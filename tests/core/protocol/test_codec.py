@@ -281,7 +281,7 @@ MESSAGES: dict[type, st.SearchStrategy[Message]] = {
     transfer.GrantAck: st.builds(transfer.GrantAck, U64),
     transfer.SpaceRefusal: st.builds(transfer.SpaceRefusal, U64, REASON, st.none() | ALLOCATION),
     transfer.LeaveNotice: st.builds(transfer.LeaveNotice, U64),
-    transfer.LeaveNoticeAck: st.builds(transfer.LeaveNoticeAck, U64, st.booleans()),
+    transfer.LeaveNoticeAck: st.builds(transfer.LeaveNoticeAck, U64, st.booleans(), st.booleans()),
     transfer.LeaveCancelled: st.builds(transfer.LeaveCancelled, U64),
     transfer.CordonNotice: st.builds(transfer.CordonNotice, st.booleans()),
     transfer.CordonNoticeAck: st.builds(transfer.CordonNoticeAck, st.booleans()),

@@ -42,10 +42,11 @@ from weaveipam.core.protocol.records import Leaving, Left, Record, RecordKey
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.requests.membership import LeaveProgress, PlannedTransfer
-from weaveipam.core.protocol.values import Endpoint, MemberState
+from weaveipam.core.protocol.values import UNCONFIRMED, Endpoint, MemberState
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, with_advice
+from weaveipam.core.state.replicas import renamed_key
 from weaveipam.core.transfer.donor import Donor
 from weaveipam.core.transfer.grant_contents import forget_departed, note_departing
 from weaveipam.core.transfer.leave_obstacles import (
@@ -97,6 +98,8 @@ class Leaver:
         """
         self._accepts: dict[Peer, bool] = {}
         """Maps each member that has acknowledged the notice to whether it accepts ranges."""
+        self._with_unconfirmed_keys: set[Peer] = set()
+        """The members that have reported unconfirmed keys with their latest acknowledgement."""
         self._wake_at = math.inf
         self._check_departing_at = 0.0
         """When to check next whether leaving members are still leaving."""
@@ -144,7 +147,10 @@ class Leaver:
         if self._donor.grants.includes_key(network, key):
             detail = f"key {key} is being transferred to {receiver.name}. Try again in a moment"
             return Refusal(Reason.NOT_READY, detail)
-        detail = f"key {key} was transferred to {receiver.name}. Send the request there"
+        detail = (
+            f"key {key} was transferred to {receiver.name}. Send the request there. If {receiver.name} "
+            f'already had such a key, the new key is "{renamed_key(key, self._local.me.name)}"'
+        )
         return Refusal(Reason.NOT_OWNER, detail)
 
     def check_request(self, request: Allocate) -> Refusal | None:
@@ -348,13 +354,20 @@ class Leaver:
         ]
 
     def _receivers(self) -> list[Peer]:
-        """Returns the members that have accepted ranges, and that may still receive them."""
+        """
+        Returns the members that have accepted ranges, and that may still receive them.
+
+        A member with unconfirmed keys is the last resort. It may have an outdated copy of a key that is in
+        use here. It would then rename the current allocation, and give its client the old addresses.
+        """
         staying = (member for member in self._members() if member not in self._local.departing)
-        return [
+        willing = [
             member
             for member in staying
             if self._accepts.get(member) and self._local.trust.may_receive(member)
         ]
+        preferred = [member for member in willing if member not in self._with_unconfirmed_keys]
+        return preferred if preferred or self._unconfirmed_members() else willing
 
     # Messages from other members
 
@@ -390,7 +403,11 @@ class Leaver:
         if self._donor.grants.has_grant_to(peer):
             return []  # the member will retry
         attempt = self._local.departing[peer]
-        return [SendMessage(endpoint, LeaveNoticeAck(attempt, self.wants_ranges))]
+        allocations = self._local.allocations
+        has_unconfirmed_keys = allocations.receipts.has_unverified or any(
+            UNCONFIRMED in allocation.labels for allocation in allocations.durable()
+        )
+        return [SendMessage(endpoint, LeaveNoticeAck(attempt, self.wants_ranges, has_unconfirmed_keys))]
 
     def _handle_notice_ack(self, header: Header, response: LeaveNoticeAck, now: float) -> list[Step]:
         if not self.leaving:
@@ -398,6 +415,10 @@ class Leaver:
         if response.attempt != self._attempt:
             return []
         self._accepts[header.sender] = response.accepts_addresses
+        if response.has_unconfirmed_keys:
+            self._with_unconfirmed_keys.add(header.sender)
+        else:
+            self._with_unconfirmed_keys.discard(header.sender)
         return self.advance(now)
 
     def _send_cancellation(self, peer: Peer, endpoint: Endpoint, attempt: int) -> list[Step]:

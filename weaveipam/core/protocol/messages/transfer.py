@@ -218,6 +218,8 @@ class LeaveNoticeAck:
     attempt: int
     accepts_addresses: bool
     """Whether the sender accepts addresses: it serves clients, and is neither cordoned nor leaving."""
+    has_unconfirmed_keys: bool = False
+    """Whether the sender has keys from an outdated disk that may have been released since."""
 
 
 @dataclass(frozen=True, slots=True)

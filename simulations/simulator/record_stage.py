@@ -25,6 +25,7 @@ from simulations.simulator.world.views import addresses_of
 from weaveipam.core.protocol.codec import WIRE
 from weaveipam.core.protocol.requests.conflicts import Conflicts, GetConflicts
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
+from weaveipam.core.settings import NodeSettings
 from weaveipam.core.state.replicas import inherited_from
 from weaveipam.core.state.settings import AllocationSettings
 
@@ -52,6 +53,8 @@ class RecordStage:
         self._claim = claim
         self._state = state
         self._world = state.world
+        self._first_settings: dict[str, NodeSettings] = {}
+        """The settings that each host had before it was configured to only join."""
         self._rng = rng
         self._run = run
         self.snapshots: dict[str, list[tuple[float, HostSnapshot]]] = {}
@@ -118,9 +121,8 @@ class RecordStage:
         """Boots hosts at the same moment with empty disks, but with the settings that formed the cluster."""
         listen_s = AllocationSettings.preset(self._world.layout.preset).seeds_listen_s
         for name in names:
-            machine = self._world.machines[name]
-            settings = machine.settings
             self._wipe(name)
+            machine, settings = self._world.machines[name], self._first_settings[name]
             machine.settings = replace(
                 settings, allocation=replace(settings.allocation, seeds_listen_s=listen_s)
             )
@@ -196,6 +198,7 @@ class RecordStage:
         self._state.rebooted.add(name)
         machine.disk.free()
         join = tuple(host.settings.endpoint for host in self._world.machines.values() if host is not machine)
+        self._first_settings.setdefault(name, machine.settings)
         machine.settings = replace(machine.settings, join=join, seeds=(), pools=())
         return machine
 

@@ -57,7 +57,7 @@ from weaveipam.core.protocol.requests.pools import (
     PoolList,
     PoolUse,
 )
-from weaveipam.core.protocol.requests.remote import GetReport
+from weaveipam.core.protocol.requests.remote import AskMembers, GetReport, MemberResponses
 from weaveipam.core.protocol.requests.settings import GetKeyring, Join, Keyring
 from weaveipam.core.protocol.requests.status import (
     GetMembers,
@@ -113,6 +113,8 @@ class Daemon:
                 return LookupResult(None, PEER, "p")
             case Release():
                 return Released(())
+            case AskMembers(GetAllocations()):
+                return MemberResponses((), ())
             case GetRing(RingId("nowhere")):
                 return Refusal(Reason.NOT_FOUND, "there is no such ring")
             case GetRing(ring):
@@ -277,7 +279,8 @@ async def test_any_key_can_be_released_and_looked_up(api: Api, key: str) -> None
         assert response.status == 200
     await api.get(f"/v1/lookup/{quote(key, safe='')}")
 
-    assert [Release(key=key), Lookup(key=key)] == api.daemon.asked
+    local = [request for request in api.daemon.asked if not isinstance(request, AskMembers)]
+    assert [Release(key=key), Lookup(key=key)] == local
 
 
 @pytest.mark.parametrize(

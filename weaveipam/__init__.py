@@ -4,7 +4,7 @@ weaveipam: an IP address manager with no central store.
     import weaveipam
 
     with weaveipam.Client() as ipam:
-        allocation = ipam.allocate("web-1", pool="vms", durable=True)
+        allocation = ipam.allocate("web-1", pool="vms")
         print(allocation.addresses[0].address)
 
 The names in `__all__` are the only public Python API. All modules of this package are internal.

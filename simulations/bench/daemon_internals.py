@@ -102,7 +102,7 @@ def _sockets_table(bench: Bench, baseline_s: float) -> Table:
         start(daemon)
 
         def by_http() -> object:
-            daemon.ask("POST", "/v1/allocations", {"key": "http"})
+            daemon.ask("POST", "/v1/allocations", {"key": "http", "durable": False})
             return daemon.ask("DELETE", "/v1/allocations/http")
 
         jobs: Mapping[str, Callable[[], float]] = {

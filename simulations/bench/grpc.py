@@ -38,7 +38,7 @@ class _Http:
         self._daemon = daemon
 
     async def pair(self, key: str) -> None:
-        await self._daemon.ask("POST", "/v1/allocations", {"key": key})
+        await self._daemon.ask("POST", "/v1/allocations", {"key": key, "durable": False})
         await self._daemon.ask("DELETE", f"/v1/allocations/{key}")
 
     async def count(self) -> int:
@@ -52,7 +52,7 @@ class _Grpc:
         self._channel = channel
 
     async def pair(self, key: str) -> None:
-        await self._call("Allocate", self._channel.unary_unary, key=key)
+        await self._call("Allocate", self._channel.unary_unary, key=key, durable=False)
         await self._call("Release", self._channel.unary_unary, key=key)
 
     async def count(self) -> int:
@@ -91,7 +91,7 @@ def measure(bench: Bench, existing_count: int = ALLOCATIONS) -> list[Table]:
     description = (
         "Median latency for a Python client with persistent connections over Unix sockets. With several"
         " clients, the total time is divided by the number of allocations. `weaveipam grpc` forwards each"
-        " call to the daemon over HTTP."
+        " call to the daemon over HTTP. The allocations are not durable, so no call waits for the disk."
     )
     return [Table(title="Calls", text=description, columns=["HTTP", "gRPC"], rows=rows)]
 

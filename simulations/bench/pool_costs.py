@@ -121,7 +121,7 @@ def _change(daemon: Daemon, number: int) -> None:
 
 
 def _allocate(daemon: Daemon, number: int) -> None:
-    daemon.ask("POST", "/v1/allocations", {"key": "k", "pool": f"p{number}"})
+    daemon.ask("POST", "/v1/allocations", {"key": "k", "pool": f"p{number}", "durable": False})
     daemon.ask("DELETE", "/v1/allocations/k")
 
 
@@ -356,7 +356,8 @@ def _longest_pause_s(
     daemon: Daemon, method: str, target: str, body: Mapping[str, Any] | None = None
 ) -> float:
     """Sends a request, and returns the longest allocation latency during it and for `AFTER_S` afterwards."""
-    allocate = partial(daemon.ask, "POST", "/v1/allocations", {"key": "waiting", "pool": daemon.name})
+    body = {"key": "waiting", "pool": daemon.name, "durable": False}
+    allocate = partial(daemon.ask, "POST", "/v1/allocations", body)
     longest_s, until = 0.0, math.inf
     with ThreadPoolExecutor(1) as executor:
         change = executor.submit(http_request, daemon.socket, method, f"{target}?wait=100", body, 120.0)

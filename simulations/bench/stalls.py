@@ -169,7 +169,7 @@ def _is_elector(daemon: Daemon, member: Daemon) -> bool:
 
 
 def _allocate_name(daemon: Daemon, name: str) -> None:
-    body = {"key": name, "pool": "pods", "sticky": True}
+    body = {"key": name, "pool": "pods", "sticky": True, "durable": False}
     daemon.wait(lambda: bool(daemon.ask("POST", "/v1/allocations", body)), f"serving {name}", TIMEOUT_S)
 
 

@@ -14,5 +14,5 @@ from support.lone_daemon import lone_daemon
 def place(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """The socket of a running daemon with 254 addresses in pool p."""
     with lone_daemon(tmp_path_factory.mktemp("agent"), "p=10.32.0.0/24") as daemon:
-        daemon.ask("POST", "/v1/allocations", {"key": "first"})
+        daemon.ask("POST", "/v1/allocations", {"key": "first", "durable": False})
         yield daemon.socket

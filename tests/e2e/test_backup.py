@@ -73,8 +73,10 @@ def run(daemon: Daemon, *words: str | Path, status: int = 0) -> Any:
 
 
 def allocate(daemon: Daemon, **fields: Any) -> str:
-    """The first address of an allocation."""
-    return str(daemon.ask("POST", "/v1/allocations?wait=30", fields)["addresses"][0]["address"])
+    """The first address of an allocation, which is not durable unless `fields` say so, like a pod's."""
+    return str(
+        daemon.ask("POST", "/v1/allocations?wait=30", {"durable": False, **fields})["addresses"][0]["address"]
+    )
 
 
 def state(daemon: Daemon) -> tuple[Any, ...]:

@@ -50,7 +50,7 @@ def allocate(daemon: Daemon, keys: dict[str, str]) -> dict[str, str]:
 
 def use_name(daemon: Daemon, name: str) -> str:
     """The address of a sticky name, which is idle afterwards."""
-    body = {"key": "pod", "name": name, "sticky": True, "pools": ["pods"]}
+    body = {"key": "pod", "name": name, "sticky": True, "pools": ["pods"], "durable": False}
     address: str = daemon.ask("POST", "/v1/allocations", body)["addresses"][0]["address"]
     daemon.ask("DELETE", "/v1/allocations/pod")
     return address

@@ -33,7 +33,7 @@ def told(client: Client, subject: str) -> list[tuple[str, str | None, str | None
 def test_any_daemon_knows_who_had_an_address(trio: Cluster) -> None:
     """Any daemon serves the history, and names a member that is down, whose entries return when it starts."""
     a, b, c = (Client(daemon.socket) for daemon in trio.daemons.values())
-    first = b.allocate("first", labels=POD)
+    first = b.allocate("first", labels=POD, durable=False)
     address = str(first.addresses[0].address)
     b.allocate("first", labels=POD, durable=True)
     b.release("first")

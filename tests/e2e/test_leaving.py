@@ -44,7 +44,7 @@ def test_leave_waits_until_all_is_handed_over(trio: Cluster) -> None:
     a, b, c = trio.daemons.values()
     for n in range(3):
         a.ask("POST", "/v1/allocations", {"key": f"claim-{n}", "durable": True})
-    a.ask("POST", "/v1/allocations", {"key": "pod-1"})
+    a.ask("POST", "/v1/allocations", {"key": "pod-1", "durable": False})
     before = held(trio, "a")
     refused = run(a, "leave")
     preview = run(a, "leave", "--dry-run")

@@ -31,7 +31,8 @@ VMS = {"name": "vms", "ranges": ["10.40.0.0/24"], "manual": True}
 
 def allocate(daemon: Daemon, key: str, **fields: Any) -> str:
     """The address that a key gets."""
-    return str(daemon.ask("POST", "/v1/allocations", {"key": key, **fields})["addresses"][0]["address"])
+    body = {"key": key, "durable": False, **fields}
+    return str(daemon.ask("POST", "/v1/allocations", body)["addresses"][0]["address"])
 
 
 def export_state(daemon: Daemon, cidr: str) -> list[Path]:

@@ -91,7 +91,7 @@ def test_pods_end_with_the_boot(host: Host, running: str, tmp_path: Path) -> Non
     host.restart(first)
     for container in ("c1", running):
         host.runtime.add(container)
-    host.daemon.ask("POST", "/v1/allocations", {"key": "vm"})
+    host.daemon.ask("POST", "/v1/allocations", {"key": "vm", "durable": False})
 
     for boot in (first, None, first):  # as if the unit's hardening were switched on and off
         host.restart(boot)
@@ -108,7 +108,7 @@ def test_pods_end_with_the_boot_of_a_container(host: Host) -> None:
     """A new /run frees the pods without any call, although the daemon sees the same boot ID."""
     host.restart(None)
     host.runtime.add("c1")
-    host.daemon.ask("POST", "/v1/allocations", {"key": "vm"})
+    host.daemon.ask("POST", "/v1/allocations", {"key": "vm", "durable": False})
 
     host.daemon.kill()
     subprocess.run(["umount", host.run], check=True)

@@ -36,6 +36,7 @@ from support.releases import (
     RELEASE_0_8,
     RELEASE_0_9,
     RELEASE_0_10,
+    RELEASE_0_12,
     AnyRelease,
     check_out,
 )
@@ -86,6 +87,10 @@ class Host(AnyRelease):
     def held(self) -> dict[str, str]:
         """The addresses of the daemon's keys."""
         return {item["key"]: item["addresses"][0]["address"] for item in self.ask("GET", "/v1/allocations")}
+
+    def durable_keys(self) -> set[str]:
+        """The keys of the daemon's durable allocations."""
+        return {item["key"] for item in self.ask("GET", "/v1/allocations") if item["durable"]}
 
     def pools(self) -> set[str]:
         """The names of the daemon's pools."""
@@ -453,7 +458,7 @@ def test_all_daemons_are_upgraded_together(make_hosts: MakeHosts, sources_of: So
     a.wait(lambda: all("names" in host.pools() for host in hosts), "sure that all have the pool")
     names = {host.name: host.use(host.name) for host in hosts}
     for host in hosts:
-        host.allocate(f"plain-{host.name}")
+        host.allocate(f"plain-{host.name}", durable=False)
     before, decisions = ([host.held() for host in hosts], identities(a)), len(a.events("decided"))
 
     upgrade_together(hosts)
@@ -506,6 +511,76 @@ def test_durable_allocations_of_0_3_are_replicated_after_the_upgrade(
     remove(b, a, [b, c])
 
     assert b.held() | c.held() == had
+
+
+def test_plain_allocations_of_0_12_become_durable(
+    make_hosts: MakeHosts, sources_of: SourcesOf, relay: Relay
+) -> None:
+    """
+    The upgrade makes plain keys durable, also in a partition, and they then survive the loss of their daemon.
+
+    Their requests can be repeated. Containers and keys with a TTL stay as they are.
+    """
+    a, b, c = hosts = make_hosts("abc")
+    run(dict.fromkeys(hosts, sources_of(RELEASE_0_12)))
+    requests: dict[str, dict[str, object]] = {
+        "vm": {},
+        "vip": {"cluster_key": True},
+        "db": {"sticky": True},
+        "job": {"ttl": 3600},
+        "docker/auto/0123abcd": {},
+        "cni/pods/4f2a/eth0": {},
+    }
+    had = {key: a.allocate(key, **more) for key, more in requests.items()}
+    assert not a.durable_keys()
+    relay.cut("a")
+
+    run({a: None})
+
+    assert a.durable_keys() == {"vm", "vip", "db"}
+    assert {key: a.allocate(key, **more) for key, more in requests.items()} == had
+    assert a.durable_keys() == {"vm", "vip", "db"}
+    relay.heal("a")
+    a.wait(lambda: all({"vm", "vip"} <= host.replicas() for host in (b, c)), "done with the replication")
+    assert b.allocate("vip", cluster_key=True) == had["vip"]
+    remove(b, a, [b, c])
+    assert b.held() | c.held() == {"vm": had["vm"], "vip": had["vip"], "name/db": had["db"]}
+
+
+def test_a_key_that_declined_durability_stays_so_through_a_downgrade(
+    make_hosts: MakeHosts, sources_of: SourcesOf
+) -> None:
+    """No restart makes a key with `durable: false` durable, but each upgrade finds the keys of 0.12.0."""
+    a, _, _ = make_hosts("a")
+    run({a: None})
+    a.allocate("vm")
+    a.allocate("scratch", durable=False)
+    a.allocate("scratch-vip", durable=False, cluster_key=True)
+    a.allocate("scratch-db", durable=False, sticky=True)
+    had = a.held()
+    a.kill()
+    run({a: None})
+    assert a.durable_keys() == {"vm"}
+
+    run({a: sources_of(RELEASE_0_12)})
+    assert (a.held(), a.durable_keys()) == (had, {"vm"})
+    a.allocate("later")
+    run({a: None})
+
+    assert a.durable_keys() == {"vm", "later"}
+
+
+def test_clients_get_durable_allocations_from_0_12(make_hosts: MakeHosts, sources_of: SourcesOf) -> None:
+    """The CLI and the Python client have the same defaults with a daemon that has not been upgraded."""
+    a, _, _ = make_hosts("a")
+    run({a: sources_of(RELEASE_0_12)})
+    with Client(str(a.socket)) as client:
+        client.allocate("python")
+        client.allocate("python-job", ttl=60)
+    for arguments in (["cli"], ["cli-job", "--ttl", "1m"]):
+        assert forks.run("--socket", str(a.socket), "allocate", "--key", *arguments).returncode == 0
+
+    assert (len(a.held()), a.durable_keys()) == (4, {"python", "cli"})
 
 
 def test_durable_allocations_survive_a_rolling_upgrade(make_hosts: MakeHosts, previous: Path) -> None:

@@ -103,7 +103,7 @@ def churn_node(plan: DaemonPlan) -> None:
     with Daemon(plan) as daemon:
         daemon.start()
         daemon.wait_ready()
-        daemon.ask("POST", "/v1/allocations", {"key": "pod"})
+        daemon.ask("POST", "/v1/allocations", {"key": "pod", "durable": False})
         daemon.ask("DELETE", "/v1/allocations/pod")
         daemon.ask("POST", "/v1/leave")
         assert daemon.wait_for_exit(PATIENCE_S) == 0

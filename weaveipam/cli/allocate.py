@@ -45,7 +45,10 @@ _kind = click.option(
     help="What the address is for, in nested pools: aggregate, network, pool or loopback.",
 )
 _durable = click.option(
-    "--durable", is_flag=True, help="Make the allocation survive a power failure and the loss of this host."
+    "--durable/--no-durable",
+    default=None,
+    help="Whether the allocation survives a power failure and the loss of this host. Default: durable, "
+    "unless it has a --ttl.",
 )
 _ttl = click.option(
     "--ttl",
@@ -59,7 +62,7 @@ _ttl = click.option(
 @common(
     "weaveipam allocate --key web-1",
     "weaveipam allocate --key web-1 --family dual --pool pods -o json",
-    "weaveipam allocate --key router --prefix-length 28 --durable",
+    "weaveipam allocate --key router --prefix-length 28",
     "weaveipam allocate --key vm-7 --selector 'zone in (a, b)' --name db-0",
     "weaveipam allocate --key job-3 --ttl 1h",
     "weaveipam allocate --key vm-7 --sticky",
@@ -131,7 +134,7 @@ def allocate(*, pools: tuple[str, ...], family: str | None, **options: Unpack[ap
 
 @common(
     "weaveipam claim --key gateway 10.32.0.1",
-    "weaveipam claim --key dns --durable fd00:32::53",
+    "weaveipam claim --key dns fd00:32::53",
 )
 @click.command()
 @click.argument("address", metavar="ADDRESS")

@@ -17,7 +17,7 @@ from datetime import UTC, date, datetime, time
 from ipaddress import ip_address, ip_network
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
-from weaveipam.client.api import STATUS, Call, query_flag
+from weaveipam.client.api import STATUS, Call, query_flag, stated_durability
 from weaveipam.client.documents import Document
 from weaveipam.client.errors import IncompleteError, InvalidRequestError, NoSuchPoolError
 from weaveipam.client.results import (
@@ -88,7 +88,7 @@ def allocate(  # noqa: PLR0913 - one keyword for each field of the request
     name: str | None = None,
     sticky: bool = False,
     cluster_key: bool = False,
-    durable: bool = False,
+    durable: bool | None = None,
     labels: Mapping[str, str] | None = None,
     ttl: int | None = None,
     wait: float | None = None,
@@ -115,7 +115,8 @@ def allocate(  # noqa: PLR0913 - one keyword for each field of the request
             daemon.
         cluster_key: Whether the key is cluster-wide, and so refers to the same allocation on every daemon. By
             default, keys are local to each daemon.
-        durable: Whether the allocation must also survive a power failure and the loss of its daemon.
+        durable: Whether the allocation must also survive a power failure and the loss of its daemon. By
+            default it must, unless it has a `ttl` or the key is a container's.
         labels: Labels to store with the allocation.
         ttl: Seconds until the allocation is released automatically, unless you renew it by repeating the
             request. By default, it never expires.
@@ -142,7 +143,7 @@ def claim(  # noqa: PLR0913 - one keyword for each field of the request
     name: str | None = None,
     sticky: bool = False,
     cluster_key: bool = False,
-    durable: bool = False,
+    durable: bool | None = None,
     labels: Mapping[str, str] | None = None,
     ttl: int | None = None,
     wait: float | None = None,
@@ -183,6 +184,7 @@ def allocation(fields: Document, wait: float | None) -> Call[Allocation]:
     """Builds an allocation request from the fields of the HTTP API's request body."""
     # Omit defaults, so that adding a field does not break requests to daemons that would reject it.
     body = {name: value for name, value in fields.items() if value is not None and value is not False}
+    body["durable"] = stated_durability(fields)
     return call(allocation_of, "POST", "allocations", body=body, wait=wait)
 
 

@@ -72,8 +72,8 @@ from weaveipam.daemon.storage.identity import (
     machine_hash,
     warn_of_renamed_host,
 )
-from weaveipam.daemon.storage.idle_dates import repair_idle_dates
 from weaveipam.daemon.storage.lock import DaemonLock
+from weaveipam.daemon.storage.migration import migrate_allocations
 from weaveipam.daemon.storage.restored import renew_if_restored
 from weaveipam.daemon.storage.store import STORE_NAME, Opened, Store
 from weaveipam.daemon.transport.advertise import AdvertisedEndpoint, choose_endpoint, keep_endpoint_current
@@ -382,7 +382,7 @@ def _resolve_identity(
         config = read(at_start=True)
     _check_pools(config, opened.records, reporter)
     lock.hold_name(name)
-    opened = repair_idle_dates(renew_if_restored(config, opened, reporter))
+    opened = migrate_allocations(renew_if_restored(config, opened, reporter))
     return _Stored(opened, ensure_identity(config, opened, machine, reporter), config, read)
 
 

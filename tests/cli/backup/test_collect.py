@@ -60,7 +60,7 @@ def test_memory_does_not_depend_on_the_number_of_pods(place: Path) -> None:
         client.create_pool("many", ranges=["10.64.0.0/16"])
         for first in (0, 1000):
             for number in range(first, first + 1000):
-                client.allocate(f"pod-{number}", pool="many", labels={"pod": f"{number:500}"})
+                client.allocate(f"pod-{number}", pool="many", durable=False, labels={"pod": f"{number:500}"})
             peaks.append(peak_bytes())
 
     assert peaks[1] < peaks[0] + 300_000

@@ -25,7 +25,12 @@ def test_exported_allocations_are_imported_with_their_attributes(place: Path, tm
     """Blocks, labels, durability, sticky names and cluster-wide keys all arrive, once."""
     with lone_daemon(tmp_path, "p=10.32.0.0/24") as source:
         for fields in (
-            {"key": "pod", "address": "10.32.0.20", "labels": {"namespace": "shop", "pod": "web"}},
+            {
+                "key": "pod",
+                "address": "10.32.0.20",
+                "durable": False,
+                "labels": {"namespace": "shop", "pod": "web"},
+            },
             {"key": "block", "address": "10.32.0.64", "prefix_length": 26, "durable": True},
             {"key": "everywhere", "address": "10.32.0.21", "cluster_key": True},
             {"key": "used", "address": "10.32.0.22", "sticky": True},
@@ -63,3 +68,14 @@ def test_other_json_is_rejected_with_advice(place: Path) -> None:
 
     assert "weaveipam backup restore" in run(place, "import", "addresses", "-", typed=backup, status=1)
     assert "truncated" in run(place, "import", "addresses", "-", typed=cut, status=1)
+
+
+def test_imported_addresses_are_durable_except_those_of_containers(place: Path) -> None:
+    """Lists and JSON without `durable` get the default of each key, and --no-durable overrides it."""
+    run(place, "import", "addresses", "-", typed="10.32.0.50 vm\n10.32.0.51 cni/pods/4f2a/eth0\n10.32.0.52\n")
+    run(place, "import", "addresses", "-", "--no-durable", typed="10.32.0.53 scratch\n")
+    written = json.dumps([{"key": "json", "addresses": [{"address": "10.32.0.54"}]}])
+    run(place, "import", "addresses", "-", typed=written)
+
+    durable = {each["key"] for each in run(place, "allocations") if each["durable"]}
+    assert durable == {"vm", "imported/10.32.0.52", "json"}

@@ -107,9 +107,9 @@ def test_allocations_of_other_pools_stay_as_they_are(scene: Scene) -> None:
     """
     for index, root in enumerate(scene.roots):
         root.claim(f"mixed{index}", [f"10.2.0.5{index}", f"10.1.0.5{index}"], wait=30)
-        root.allocate(f"plain{index}", pool="other")
+        root.allocate(f"plain{index}", pool="other", durable=False)
         root.allocate(f"gateway/{index}", pool="own")
-        root.allocate(f"wide{index}", pool="other", cluster_key=True, wait=30)
+        root.allocate(f"wide{index}", pool="other", cluster_key=True, durable=False, wait=30)
         root.release(root.allocate(f"kept{index}", pool="other", sticky=True, wait=30))
     before = set(scene.ipam.allocations(wait=30))
     requests: list[dict[str, Any]] = [

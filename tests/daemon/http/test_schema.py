@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 from dataclasses import replace
+from itertools import count
 
 import pytest
 from hypothesis import given
@@ -12,10 +13,12 @@ from hypothesis import strategies as st
 
 from ring.address import Family, Range, parse_address
 from weaveipam.config.file_formats import parse_body
+from weaveipam.core.protocol.keys import node_key
 from weaveipam.core.protocol.requests.allocation import Allocate, Lookup, Release, Want
 from weaveipam.core.protocol.requests.membership import RemovePeers
 from weaveipam.daemon.http import schema
 from weaveipam.errors import RequestError
+from weaveipam.integrations.docker.keys import UNKNOWN_MAC, new_key
 
 V4 = parse_address("10.0.0.16")[1]
 V6 = parse_address("fd00::1")[1]
@@ -84,7 +87,31 @@ REQUESTS: list[tuple[dict[str, object], Allocate]] = [
 )
 def test_an_allocation_is_read_as_documented(document: dict[str, object], request_: Allocate) -> None:
     """Every field of the body reaches the request, and null is the same as an absent field."""
-    assert replace(request_, packed=False) == schema.allocate_request(document)
+    expected = replace(request_, packed=False, durable=request_.ttl_s is None)
+    assert expected == schema.allocate_request(document)
+
+
+@pytest.mark.parametrize(
+    ("document", "is_durable"),
+    [
+        ({"key": "printer"}, True),
+        ({"key": "printer", "durable": False}, False),
+        ({"key": "printer", "ttl": 60}, False),
+        ({"key": "printer", "ttl": 60, "durable": True}, True),
+        ({"key": "imported/10.0.0.7"}, True),
+        ({"key": "docker/registry"}, True),
+        ({"key": "routes/office"}, True),
+        ({"key": new_key("02:42:0a:20:00:07")}, False),
+        ({"key": new_key(UNKNOWN_MAC)}, False),
+        ({"key": "cni/pods/4f2a/eth0"}, False),
+        ({"key": "cni/pods/4f2a/eth0", "durable": True}, True),
+        ({"key": node_key("node-1", "probe-ipv4")}, False),
+    ],
+    ids=count(),
+)
+def test_an_allocation_is_durable_by_default(document: dict[str, object], is_durable: bool) -> None:
+    """A request is durable unless it says otherwise, has a TTL, or is for a container or a node."""
+    assert is_durable == schema.allocate_request(document).durable
 
 
 @pytest.mark.parametrize(

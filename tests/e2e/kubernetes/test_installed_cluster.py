@@ -60,7 +60,7 @@ def user(cluster: Cluster, tmp_path: Path) -> User:
 def test_files_stay_on_the_workstation(user: User) -> None:
     """A backup restores a released address, binary output is intact, and the exit status is passed on."""
     node = user.nodes[0].name
-    user.run("kubectl weaveipam allocate --key vm --durable")
+    user.run("kubectl weaveipam allocate --key vm")
     user.repeat("kubectl weaveipam backup ipam.json")  # after a scale-down, it needs the removal of the nodes
     for restore in ("restore ipam.json", "restore - < ipam.json"):
         user.run(f"kubectl weaveipam --node {node} release --key vm")

@@ -111,10 +111,10 @@ def test_transfers_survive(
     daemons: dict[str, Ask] = {NAME: ask, "near": cluster.daemons["near"].ask}
     # Each static IP in this free block needs its own transfer. No request is durable, because its fsync would
     # also save the earlier transfers.
-    block = daemons[donor]("POST", "/v1/allocations", {"key": "block", "prefix_length": 22})
+    block = daemons[donor]("POST", "/v1/allocations", {"key": "block", "prefix_length": 22, "durable": False})
     daemons[donor]("DELETE", "/v1/allocations/block")
     addresses = map(str, IPv4Network(block["addresses"][0]["range"]))
-    requests = ({"key": address, "address": address} for address in addresses)
+    requests = ({"key": address, "address": address, "durable": False} for address in addresses)
     acknowledged = allocate_until_power_cut(machine, daemons[receiver], requests)
 
     with rebooted_alone(machine, cluster, ask):

@@ -283,3 +283,16 @@ async def test_the_example_of_the_manual(cluster: Cluster, ipam: Caller, tmp_pat
     target = f"unix://{cluster.daemons['a'].plan.directory}/grpc.sock"
 
     assert await run(python, "-c", program.replace("timeout=10", "timeout=60"), target) == printed
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_durable"),
+    [({}, True), ({"durable": False}, False), ({"ttl": 60}, False), ({"ttl": 60, "durable": True}, True)],
+)
+async def test_an_allocation_is_durable_by_default(
+    ipam: Caller, fields: dict[str, object], is_durable: bool
+) -> None:
+    """An allocation is durable unless the request has a `ttl`, or sets the field to false."""
+    allocation = await ipam("Allocate", key="durability", **fields)
+    await ipam("Release", key="durability")
+    assert is_durable == allocation.durable

@@ -31,6 +31,8 @@ RELEASE_0_9 = "ad510ba8"
 """The commit of 0.9.0."""
 RELEASE_0_10 = "3c75d53a"
 """The commit of 0.10.0."""
+RELEASE_0_12 = "14985a9e"
+"""The commit of 0.12.0, the last release whose allocations were durable only on request."""
 PREVIOUS = "3b809c4b"
 """The commit of the previous release, 0.11.0."""
 

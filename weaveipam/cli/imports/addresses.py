@@ -21,6 +21,7 @@ from weaveipam.cli.records import results
 from weaveipam.cli.records.claimer import local_claimer
 from weaveipam.cli.records.results import Result
 from weaveipam.client import api
+from weaveipam.core.protocol.durable_default import is_durable_by_default
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.integrations.migration.allocation_records import AllocationRecord, RecordedRange, read_records
@@ -85,7 +86,8 @@ class ImportOptions:
     """The network to import into, or None for the default network."""
     pool: str | None
     """The pool that the addresses must be in, or None for any pool."""
-    durable: bool
+    durable: bool | None
+    """Whether the allocations are durable, or None for the default of each key."""
     dry_run: bool
     """Whether to only predict the results, without claiming anything."""
 
@@ -131,7 +133,8 @@ def claim_all(
 def _as_record(claim: ImportClaim, options: ImportOptions) -> AllocationRecord:
     addresses = tuple(RecordedRange(*as_range(address), pool="") for address in claim.addresses)
     network = options.network or DEFAULT_NETWORK
-    return AllocationRecord(claim.key, network, addresses, durable=options.durable, labels=claim.labels)
+    durable = is_durable_by_default(claim.key, None) if options.durable is None else options.durable
+    return AllocationRecord(claim.key, network, addresses, durable=durable, labels=claim.labels)
 
 
 def result_row(address: str | None, key: str | None, result: Result, where: str) -> AddressRow:

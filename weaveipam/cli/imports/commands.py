@@ -65,7 +65,10 @@ _options = combine_options(
     ),
     click.option("--dry-run", is_flag=True, help="Show the result for each address, without importing it."),
     click.option(
-        "--durable", is_flag=True, help="Make the allocations durable, so that they survive a power failure."
+        "--durable/--no-durable",
+        default=None,
+        help="Whether the allocations survive a power failure and the loss of this host. Default: durable, "
+        "except those of containers.",
     ),
 )
 
@@ -75,7 +78,7 @@ class _Options(TypedDict):
 
     network: str | None
     pool: str | None
-    durable: bool
+    durable: bool | None
     dry_run: bool
 
 

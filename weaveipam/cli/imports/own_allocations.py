@@ -9,6 +9,7 @@ from weaveipam.cli.common import Failure
 from weaveipam.cli.imports.addresses import ImportOptions, result_row, show
 from weaveipam.cli.records.claimer import local_claimer
 from weaveipam.cli.records.listing import list_reachable
+from weaveipam.core.protocol.durable_default import is_durable_by_default
 from weaveipam.core.protocol.text import decode_text
 from weaveipam.integrations.migration.allocation_records import (
     AllocationRecord,
@@ -39,10 +40,9 @@ def import_allocations(content: bytes, name: str, options: ImportOptions) -> Non
         file_records = _read(content)
     except FormatError as error:
         raise Failure(f"{name}: {error}") from None
-    records = [
-        replace(record, network=options.network or record.network, durable=record.durable or options.durable)
-        for record in file_records
-    ]
+    records = [replace(record, network=options.network or record.network) for record in file_records]
+    if options.durable is not None:
+        records = [replace(record, durable=options.durable or record.is_idle) for record in records]
     claimer = local_claimer(dry_run=options.dry_run, only_pool=options.pool)
     rows = [
         result_row(str(address), record.key, result, f"{name}: allocation {number}")
@@ -61,6 +61,12 @@ def _read(content: bytes) -> list[AllocationRecord]:
         document = document.get("allocations", [document])
     if not isinstance(document, list):
         raise FormatError("expected the output of weaveipam allocations -o json")
+    records = (
+        replace(record, durable=is_durable_by_default(record.key, record.ttl))
+        if item.get("durable") is None
+        else record
+        for item, record in zip(document, read_records(document), strict=True)
+    )
     # A shared allocation is a sticky name whose addresses several containers use. Claim only the name and its
     # addresses, because each container requests the name again when its network is set up.
-    return [record.as_idle() if record.is_shared else record for record in read_records(document)]
+    return [record.as_idle() if record.is_shared else record for record in records]

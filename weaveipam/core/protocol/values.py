@@ -25,6 +25,7 @@ from typing import Annotated, NamedTuple, TypeVar
 from ring.address import Family, Range, meeting
 from ring.limits import NAME_BYTES_MAX, Address, Between, PrefixLength, Size
 from ring.ring import Peer, Run
+from weaveipam.core.protocol.durable_default import is_durable_by_default
 from weaveipam.core.protocol.field_flags import Flag
 from weaveipam.core.protocol.keys import CLUSTER, idle_name_key, interface_of, shared_key
 
@@ -560,8 +561,23 @@ class Allocation(NamedTuple):
     """
     When the TTL or the labels of a durable allocation last changed, as Unix time, or 0 if they never have.
 
-    Every change raises it, whatever the clock says.
+    Every change raises it, whatever the clock says. In an allocation that is not durable, 1 means that it
+    must stay so (see `predates_durable_default`).
     """
+
+    @property
+    def predates_durable_default(self) -> bool:
+        """
+        Whether the allocation is not durable only because an earlier release has made it.
+
+        COMPAT(0.12.0, stored): up to that release, allocations were durable only on request. It rejects a
+        record with a new field but preserves `changed`, so later releases mark their allocations there.
+        """
+        return not (self.durable or self.changed) and is_durable_by_default(self.key, self.ttl_s)
+
+    def with_stated_durability(self) -> Allocation:
+        """Marks a new allocation that is deliberately not durable, so that no restart makes it durable."""
+        return self._replace(changed=1) if self.predates_durable_default else self
 
     @property
     def version(self) -> tuple[int, int, bool]:
@@ -602,7 +618,10 @@ class Allocation(NamedTuple):
     def as_idle(self) -> Allocation:
         """Returns the allocation that reserves these addresses for their sticky name after a release."""
         labels = tuple(label for label in self.labels if label[0] == STATEFUL_POD_LABEL)
-        return self._replace(key=idle_name_key(self.name), durable=True, labels=labels, ttl_s=None)
+        changed = self.changed if self.durable else 0
+        return self._replace(
+            key=idle_name_key(self.name), durable=True, labels=labels, ttl_s=None, changed=changed
+        )
 
     @property
     def interface(self) -> str:

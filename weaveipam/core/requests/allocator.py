@@ -98,7 +98,7 @@ class Allocator:
         taken, steps = self.supply.take_all(allowed, waiting, now)
         if taken is None:
             return steps  # the request is waiting for a donor, or has been rejected
-        allocation = allocation_for(request, self.supply.assigned(taken))
+        allocation = allocation_for(request, self.supply.assigned(taken)).with_stated_durability()
         if request.dry_run:
             self.supply.put_back(taken)
         else:

@@ -127,7 +127,8 @@ class NewNames:
         boot, is_sticky = waiting.request.boot, not allocation.cluster_wide
         must_replicate = is_sticky or allocation.durable
         if not is_sticky:
-            allocation = allocation._replace(durable=False)  # until a quorum has stored it
+            # The key is not durable until a quorum has stored it.
+            allocation = allocation._replace(durable=False).with_stated_durability()
         else:
             boot, allocation = "", as_provisional(allocation, is_new=replaced is None)
             if self._local.has_received(*allocation.name_place):

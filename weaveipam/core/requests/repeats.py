@@ -143,7 +143,7 @@ class Repeats:
         elif is_provisional(existing) and not self._names.may_respond(existing.name_place, now):
             return self._replies.wait_for_electors(waiting)
         else:
-            allocation = allocation_for(request, existing.addresses, existing.name)
+            allocation = allocation_for(request, existing.addresses, existing.name).with_stated_durability()
             persist = self._local.allocations.move_to_key(existing, allocation, request.boot)
             self._local.allocations.expirations.begin(now)
         attached = shared_allocations.attach(self._local.allocations, allocation, request)

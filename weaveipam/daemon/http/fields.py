@@ -217,9 +217,9 @@ def number(description: str, minimum: int, maximum: int | None = None) -> Field:
     return Field(description, schema, lambda fields, key: fields.number(key, minimum, maximum))
 
 
-def switch(description: str) -> Field:
-    """Returns a field for a JSON boolean that defaults to false."""
-    return Field(description, {"type": "boolean"}, Fields.switch, default=False)
+def switch(description: str, *, default: bool | None = False) -> Field:
+    """Returns a field for a JSON boolean."""
+    return Field(description, {"type": "boolean"}, Fields.switch, default=default)
 
 
 def labels(description: str, default: tuple[()] | None = (), characters_max: int = LABEL_BYTES_MAX) -> Field:

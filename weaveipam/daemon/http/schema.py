@@ -12,6 +12,7 @@ from typing import Any
 
 from ring.address import Family, Range, format_address, parse_address, parse_range
 from weaveipam.config.pool_settings import NAME, name_problem
+from weaveipam.core.protocol.durable_default import is_durable_by_default
 from weaveipam.core.protocol.findings import DETAIL_CHARACTERS_MAX, FINDINGS_MAX
 from weaveipam.core.protocol.requests.allocation import (
     Allocate,
@@ -180,7 +181,9 @@ ALLOCATION = Body(
         ),
         "subject": nested("The pod that gets the address. Pool selectors are matched against it.", _SUBJECT),
         "durable": switch(
-            "Whether the allocation survives a power failure and the loss of this daemon. Default: false."
+            "Whether the allocation survives a power failure and the loss of this daemon. Default: true,"
+            " unless the request has a `ttl` or the key is a container's.",
+            default=None,
         ),
         "labels": labels("Labels to store with the allocation."),
         "ttl": number("The time to live in seconds. By default, the allocation never expires.", 1, TTL_MAX_S),
@@ -295,17 +298,18 @@ def allocate_request(document: Mapping[str, Any]) -> Allocate:
         RequestError: a field is unknown, missing or invalid, or conflicts with another field.
     """
     fields = ALLOCATION.fields(document)
+    key, durable, ttl_s = fields["key"], fields["durable"], fields["ttl"]
     return Allocate(
-        key=fields["key"],
+        key=key,
         network=fields["network"],
         wants=_parse_wants(fields),
-        durable=fields["durable"],
+        durable=is_durable_by_default(key, ttl_s) if durable is None else durable,
         labels=fields["labels"],
         name=fields["name"],
         sticky=fields["sticky"],
         cluster_wide=fields["cluster_key"],
         subject=_parse_subject(fields["subject"]),
-        ttl_s=fields["ttl"],
+        ttl_s=ttl_s,
         packed=False,
     )
 

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-import re
 import secrets
 from collections.abc import Iterable
 
 from weaveipam.client.results import Allocation
+from weaveipam.core.protocol.durable_default import DOCKER_KEY
 from weaveipam.core.protocol.requests.history import CONTAINER_LABEL, DOCKER_DYNAMIC, DOCKER_PREFIX, MAC_LABEL
 from weaveipam.integrations.docker.engine import Endpoint
 
 PREFIX = DOCKER_PREFIX
 UNKNOWN_MAC = "unknown"
 """The value of the `mac` label until dockerd lists the container with its MAC address."""
-_KEY = re.compile(rf"{PREFIX}[^/]+/[0-9a-f]{{8}}")
 
 
 def new_key(mac: str, *, static: bool = False) -> str:
@@ -36,7 +35,7 @@ def labels_of(mac: str, name: str) -> dict[str, str]:
 def endpoint_of(allocation: Allocation) -> Endpoint | None:
     """Returns the container endpoint of an allocation, or None if the driver did not create it."""
     mac = allocation.labels.get(MAC_LABEL)
-    if mac is None or allocation.durable or not _KEY.fullmatch(allocation.key):
+    if mac is None or allocation.durable or not DOCKER_KEY.fullmatch(allocation.key):
         return None
     return Endpoint(allocation.addresses[0].address, mac)
 

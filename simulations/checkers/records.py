@@ -19,8 +19,9 @@ removed or leaves. A loss excuses a broken statement only if no protocol could h
   that was not replicated, or if one of the disks was restored from a snapshot, which may contain the record.
 - A daemon took a new identity before it had replicated a release. The tombstones that it still had to send
   were only in memory.
-- A restored daemon served without waiting for the other members. Until the cluster is healthy again, this
-  excuses the keys that were ever requested or held there, and those whose addresses it allocates.
+- A client repeated its request at a restored daemon that reached no other member, and got what that disk had
+  for the key. Until the cluster is healthy again, this excuses that key, and a key that has the same address.
+  Nothing excuses an address that such a daemon gives to a new client.
 
 Nothing is known about an excused key until its next statement.
 
@@ -149,8 +150,10 @@ class Records:
         """Whether the cluster has replicated its records since the latest loss."""
         self._recent_losses: set[tuple[str, str]] = set()
         """The machine and the cause of each loss since the cluster last had redundancy."""
-        self._stale_machines: set[str] = set()
-        """The machines that have served from a restored disk without reaching an up-to-date member."""
+        self._stale_disks: dict[str, set[str]] = {}
+        """The keys that may be on the disk of each restored machine that reaches no up-to-date member."""
+        self._stale_keys: set[str] = set()
+        """The keys among those that were requested at such a machine."""
         self._cause = "none"
         """The kind of the latest loss, for the tags of violations."""
         self._snapshot: tuple[str, float] | None = None
@@ -195,7 +198,11 @@ class Records:
                 identities.add(fact.identity)
             case RecordsLost():
                 if fact.isolated:
-                    self._stale_machines.add(fact.machine)
+                    self._stale_disks[fact.machine] = {
+                        name
+                        for name, key in self._keys.items()
+                        if fact.machine in key.holders | key.former_holders
+                    }
                 self._apply_loss(fact.machine, fact.cause or ("rolled-back" if fact.older else "replaced"))
                 self._snapshot = None if fact.calm_at is None else (fact.machine, fact.calm_at)
             case PowerLost(permanently=True, lost=True) | Departed():
@@ -242,15 +249,14 @@ class Records:
             return has_lost_holder
         return not is_replicated or any(cause in SNAPSHOT_LOSSES for _, cause in self._recent_losses)
 
-    def _was_at_stale_machine(self, key: _Key) -> bool:
-        return not self._stale_machines.isdisjoint((*key.holders, *key.former_holders))
-
     # Statements
 
     def _start_request(self, request: RecordRequested) -> None:
         key = self._keys.setdefault(request.key, _Key(request.kind))
         key.request, key.overlaps_loss, key.comparable_at = request, False, math.inf
         key.holders.add(request.machine)
+        if request.key in self._stale_disks.get(request.machine, ()):
+            self._stale_keys.add(request.key)
         # A request for the opposite of the latest statement ends that statement.
         if request.is_allocation != bool(key.addresses):
             key.addresses = None
@@ -305,7 +311,7 @@ class Records:
     def _check_taken(self, new_key: str, machine: str, addresses: Sequence[Address]) -> Iterator[str]:
         for name, key in self._keys.items():
             if key.addresses and name != new_key and overlaps(key.addresses, addresses):
-                if machine in self._stale_machines:
+                if new_key in self._stale_disks.get(machine, ()):
                     key.addresses = None
                     continue
                 text = f"{machine} allocated {_format(key.addresses)} to {new_key}, but {name} has it"
@@ -313,9 +319,9 @@ class Records:
 
     def _audit(self, fact: Replicated) -> Iterator[str]:
         """Marks sufficiently old statements as replicated, and compares them with the daemons' lists."""
-        for key in filter(self._was_at_stale_machine, self._keys.values()):
-            key.addresses = None
-        self._is_redundant, self._recent_losses, self._stale_machines = True, set(), set()
+        for name in self._stale_keys:
+            self._keys[name].addresses = None
+        self._is_redundant, self._recent_losses, self._stale_disks, self._stale_keys = True, set(), {}, set()
         listed: dict[str, list[Holding]] = {}
         for holding in fact.holdings:  # a daemon renames a duplicate key to `KEY of NODE`
             listed.setdefault(holding.key.partition(" of ")[0], []).append(holding)
@@ -370,13 +376,13 @@ class Records:
 
     def _report(self, rule: str, key: _Key, text: str) -> Iterator[str]:
         """
-        Yields a violation, unless the key was at a restored daemon that has served without its peers.
+        Yields a violation, unless the key was requested at a restored daemon that had an old copy of it.
 
         The statement is dropped, so that the violation is reported only once.
         """
         key.addresses = key.ttl = None
         tag = f"{rule}/{key.kind}/{self._cause}"
-        if not self._was_at_stale_machine(key):
+        if all(self._keys[name] is not key for name in self._stale_keys):
             yield f"[{tag}] {text} (stated at {key.stated_at:.2f} s)"
 
 

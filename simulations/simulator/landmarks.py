@@ -18,6 +18,7 @@ LANDMARKS: Mapping[str, str] = {
     "suspicion-refuted": "a suspected member responded",
     "member-joined": "a member appeared, or came back",
     "member-moved": "a member had a new address",
+    "disk-confirmed": "a host that had booted alone reached a member, which confirmed its disk",
     "serving-alone": "a restarted daemon found no other member, and was ready without them",
     "space-granted": "addresses were transferred between daemons",
     "space-drifted": "a small free range was transferred to the owner of its neighbours",

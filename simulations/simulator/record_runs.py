@@ -84,7 +84,7 @@ def play(stage: SimulatedStage, seed: str, nodes: int, fault_names: Sequence[str
     stage.phases.begin_scenario(is_scripted=False)
     stage.fault_state.seeds = tuple(stage.names[: stage.world.layout.seeds])
     stage.clients.load(ClientBehaviour(adds_per_s=0.5, hold_s=6.0))
-    workload = _Workload(stage, Random(f"{seed}/record-clients"))
+    workload = RecordWorkload(stage, Random(f"{seed}/record-clients"))
     rounds = _Rounds(stage, seed, fault_names)
     workload.start()
     is_healthy = stage.records.recover()
@@ -99,7 +99,7 @@ def play(stage: SimulatedStage, seed: str, nodes: int, fault_names: Sequence[str
         stage.judge()
 
 
-class _Workload:
+class RecordWorkload:
     """Sends random requests for durable records."""
 
     def __init__(self, stage: SimulatedStage, rng: Random) -> None:
@@ -255,18 +255,30 @@ class _Rounds:
                 self._records.replace_disk(name)
 
     def _inject_faults(self, seconds: float, *, may_downgrade: bool = False) -> None:
-        """Injects the transient faults for a number of seconds, and then repairs them."""
-        state, world, rng = self._state, self._stage.world, self._rng
-        state.until = world.now + seconds
-        catalog.begin(self._faults, state, f"{self._seed}/{state.phase}")
-        machine = rng.choice([host for name, host in world.machines.items() if name not in state.gone])
-        if rng.random() < OUTAGE_CHANCE:
-            state.observer.mark("power-cut", "power failure", [machine.name], seconds)
-            state.keep_off([machine], seconds)
-        elif may_downgrade and rng.random() < DOWNGRADE_CHANCE:
-            self._records.downgrade(machine.name)
-        self._records.monitor.is_disturbed = True
-        self._stage.run(seconds)
-        self._records.monitor.is_disturbed = False
-        state.phase += 1
-        self._records.repair()
+        inject_faults(self._stage, self._seed, self._faults, self._rng, seconds, may_downgrade=may_downgrade)
+
+
+def inject_faults(
+    stage: SimulatedStage,
+    seed: str,
+    fault_names: Sequence[str],
+    rng: Random,
+    seconds: float,
+    *,
+    may_downgrade: bool = False,
+) -> None:
+    """Injects transient faults for a number of seconds, and then repairs them."""
+    state, world, records = stage.fault_state, stage.world, stage.records
+    state.until = world.now + seconds
+    catalog.begin(fault_names, state, f"{seed}/{state.phase}")
+    machine = rng.choice([host for name, host in world.machines.items() if name not in state.gone])
+    if rng.random() < OUTAGE_CHANCE:
+        state.observer.mark("power-cut", "power failure", [machine.name], seconds)
+        state.keep_off([machine], seconds)
+    elif may_downgrade and rng.random() < DOWNGRADE_CHANCE:
+        records.downgrade(machine.name)
+    records.monitor.is_disturbed = True
+    stage.run(seconds)
+    records.monitor.is_disturbed = False
+    state.phase += 1
+    records.repair()

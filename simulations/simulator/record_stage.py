@@ -106,11 +106,17 @@ class RecordStage:
         snapshot = HostSnapshot(disk, [], now if self.monitor.is_calm else None)
         self.snapshots.setdefault(name, []).append((now, snapshot))
 
-    def restore(self, name: str, *, marked: bool, index: int = -1) -> None:
-        """Boots a host from a snapshot, by default its last. `marked` runs `weaveipam restored` first."""
+    def restore(self, name: str, *, marked: bool, index: int = -1, isolated: bool = False) -> None:
+        """
+        Boots a host from a snapshot, by default its last. `marked` runs `weaveipam restored` first.
+
+        Set `isolated` if the host can reach no other daemon.
+        """
         at, snapshot = self.snapshots[name][index]
         machine = self._prepare(name, f"is restored from a snapshot of {at:.1f} s")
-        self._state.roll_back(machine, snapshot, identity_rng=self._rng if marked else None)
+        self._state.roll_back(
+            machine, snapshot, isolated=isolated, identity_rng=self._rng if marked else None
+        )
 
     def replace_disk(self, name: str) -> None:
         """Boots a host with an empty disk. This also brings back a host that was lost and removed."""

@@ -1,10 +1,10 @@
 """
 Executes one run, from its `Plan` to its `Outcome`.
 
-There are three kinds of run. A *scenario* follows a script from `simulations.scenarios`. In a *swarm* run,
+There are four kinds of run. A *scenario* follows a script from `simulations.scenarios`. In a *swarm* run,
 the seed chooses the cluster, the clients and the faults. A *record run* is a random run that concentrates on
-durable records and lost disks. All three drive the cluster through a `SimulatedStage`, which holds the
-machines, the clients and the checkers.
+durable records and lost disks, and an *old-disk run* on hosts that boot alone. All of them drive the cluster
+through a `SimulatedStage`, which holds the machines, the clients and the checkers.
 
 Most random choices have their own generator, derived from the seed and a label, so that adding a choice does
 not change the others.
@@ -24,7 +24,7 @@ from ring.address import Family, format_range
 from simulations import scenarios
 from simulations.checkers.all_checkers import AllCheckers, all_checkers
 from simulations.checkers.cooldown import DRIFT_MARGIN
-from simulations.simulator import final_trials, landmarks, record_runs, user_cluster
+from simulations.simulator import final_trials, landmarks, old_disk_runs, record_runs, user_cluster
 from simulations.simulator.faults import catalog
 from simulations.simulator.faults.absence import has_all_electors, has_majority, remove_if_no_quorum
 from simulations.simulator.faults.removal import AdmissionOperator
@@ -104,6 +104,10 @@ RECORDS = "records"
 """The name of a pseudo-fault that selects a record run. See `record_runs`."""
 RECORD_RUN_CHANCE = 0.25
 """The probability of a record run if the plan lists no faults. Changing it does not alter the other runs."""
+OLD_DISK = "old-disk"
+"""The name of a pseudo-fault that selects a run in which a host boots alone. See `old_disk_runs`."""
+OLD_DISK_RUN_CHANCE = 0.1
+"""The probability of such a run if the plan lists no faults, and the seed does not select a record run."""
 
 
 def run(plan: Plan, watch: Callable[[float], None] = lambda _part: None) -> Outcome:
@@ -120,6 +124,8 @@ def run(plan: Plan, watch: Callable[[float], None] = lambda _part: None) -> Outc
     started, description = time.monotonic(), ""
     if plan.scenario == SWARM and _is_record_run(plan):
         stage, choices = _run_records(plan, watch)
+    elif plan.scenario == SWARM and _is_old_disk_run(plan):
+        stage, choices = _run_old_disk(plan, watch)
     elif plan.scenario == SWARM:
         stage, choices = _run_swarm(plan, watch)
     else:
@@ -190,10 +196,39 @@ def _play_user_cluster(stage: SimulatedStage, cluster: UserCluster, rng: Random)
 
 
 def _is_record_run(plan: Plan) -> bool:
+    return _selects(plan, RECORDS, RECORD_RUN_CHANCE, "is-record-run")
+
+
+def _is_old_disk_run(plan: Plan) -> bool:
+    return _selects(plan, OLD_DISK, OLD_DISK_RUN_CHANCE, "is-old-disk-run")
+
+
+def _selects(plan: Plan, pseudo_fault: str, chance: float, label: str) -> bool:
+    """Returns whether a plan lists a pseudo-fault that needs a second disk, or its seed draws that fault."""
     if plan.faults is not None:
-        return RECORDS in plan.faults
+        return pseudo_fault in plan.faults
     has_second_disk = plan.nodes is None or 1 < plan.nodes <= TEST_PRESET_MAX
-    return has_second_disk and Random(f"{plan.seed}/is-record-run").random() < RECORD_RUN_CHANCE
+    return has_second_disk and Random(f"{plan.seed}/{label}").random() < chance
+
+
+def _run_old_disk(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedStage, dict[str, str]]:
+    seed = str(plan.seed)
+    rng = Random(f"{seed}/old-disk-run")
+    nodes, loss = rng.choice((2, 3, 3, 4, 5)), rng.choice(old_disk_runs.LOSSES)
+    nodes = nodes if plan.nodes is None else plan.nodes
+    length = Family.V4.bits - (nodes * old_disk_runs.ADDRESSES_PER_NODE_MIN - 1).bit_length()
+    layout = Layout(
+        pools=pools_of([("blue", f"10.32.0.0/{length}")]),
+        preset=_preset(nodes, rng.choice(("test", "lan"))),
+        seeds=rng.choice((1, 2, 3)),
+        keyring=_keyring(seed),
+    )
+    stage = _make_stage(seed, layout, 60 * (plan.minutes or 1.0), watch, cooldown_s=0.0)
+    fault_names = [name for name in catalog.draw(seed, plan.faults) if name in record_runs.TRANSIENT]
+    stage.world.on_end = _service_manager(stage, Random(f"{seed}/caretaker"))
+    run_guarded(stage, lambda: old_disk_runs.play(stage, seed, nodes, fault_names, loss))
+    choices = {"preset": layout.preset, "seal": _describe_encryption(layout)}
+    return stage, {**choices, **dict.fromkeys(fault_names, "in phases"), OLD_DISK: loss}
 
 
 def _run_records(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedStage, dict[str, str]]:

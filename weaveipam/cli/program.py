@@ -31,6 +31,7 @@ COMMANDS: Mapping[str, tuple[str, str]] = {
     "cni": ("cni", "Install or uninstall the CNI plugin."),
     "completion": ("completion", "Print a shell completion script."),
     "config": ("config", "Print the running daemon's effective configuration."),
+    "confirm-disk": ("disk", "Confirm the disk of a host that has booted without its peers."),
     "conflicts": ("conflicts", "List duplicate IPs, and addresses in use on a node that does not own them."),
     "controller": (
         "controller",
@@ -57,7 +58,7 @@ COMMANDS: Mapping[str, tuple[str, str]] = {
     "pools": ("status", "List the pools and their cluster-wide usage."),
     "release": ("allocate", "Release an allocation by key or by address."),
     "reload": ("config", "Reload the daemon's configuration."),
-    "restored": ("restored", "Mark the data directory as restored from a snapshot or backup."),
+    "restored": ("disk", "Mark the data directory as restored from a snapshot or backup."),
     "ring": ("status", "Show which daemon owns each address range."),
     "routes": (
         "routes",
@@ -82,7 +83,9 @@ SECTIONS: Mapping[str, str] = {
         "ui support-bundle"
     ),
     "Allocate addresses": "allocate claim release idle-names fill import",
-    "Manage the cluster": "pool network peer leave join backup restored keyring token config reload",
+    "Manage the cluster": (
+        "pool network peer leave join backup restored confirm-disk keyring token config reload"
+    ),
     "Run or install a component": "agent controller routes cni docker grpc netbox uninstall",
     "Other commands": "demo completion version",
 }

@@ -111,6 +111,7 @@ DEPARTURE: Call[responses.Departure] = _call("GET", "leave")
 LEAVE: Call[responses.Departure] = _call("POST", "leave")
 CANCEL_LEAVE: Call[responses.Departure] = _call("DELETE", "leave")
 JOIN: Call[responses.Status] = _call("POST", "join")
+CONFIRM_DISK: Call[responses.Status] = _call("POST", "confirm-disk")
 
 
 def remove_members(names: Sequence[str], options: Mapping[str, object]) -> Call[responses.RollCall]:

@@ -36,6 +36,8 @@ MESSAGE_TEMPLATES: Mapping[str, str] = MappingProxyType(
         "state-set-aside": "The daemon joins as a new node, and keeps its old state in {kept}: {detail}.",
         "next-life": "The daemon takes a new identity: {why}.",
         "serving-alone": "The daemon continues alone: {detail}.",
+        "disk-confirmed": "The disk is current, according to {by}.",
+        "disk-outdated": "The disk is outdated: {detail}.",
         "disk-full": "The disk is full: {detail}.",
         "disk-has-room": "The disk has free space again.",
         "cluster-joined": "The daemon belongs to cluster {cluster}.",

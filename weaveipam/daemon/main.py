@@ -24,6 +24,7 @@ from functools import partial
 from random import Random
 from typing import Any, Literal, NamedTuple, Protocol
 
+from cni.traces import read_boot
 from ring.ring import Peer
 from weaveipam.config.config import Config
 from weaveipam.core.gossip.seal import SESSION_BYTES
@@ -207,8 +208,8 @@ async def _create_components(
     stack: contextlib.AsyncExitStack, process: _Process, stored: _Stored
 ) -> _Components:
     """Opens the gossip sockets, restores the node, and connects it to a driver that does not run yet."""
-    loop = asyncio.get_running_loop()
     config, opened, reporter = stored.config, stored.opened, process.reporter
+    boot = " ".join(read_boot(config.socket.parent).marks.values())
     keys = None
     if config.kubernetes and process.key_file is None:
         keys = SharedKeys(config, opened.records, reporter)
@@ -222,11 +223,11 @@ async def _create_components(
         identity = identity_record(records)
         assert identity is not None, "a node that restarts has stored its next identity"
         settings = with_stored_node(reloader.running.settings(advertised.endpoint), config.data_dir)
-        return _restore_node(identity.peer, settings, restart.keyring, records, loop.time())
+        return _restore_node(identity.peer, settings, restart.keyring, records, boot)
 
     settings = guard.with_holds(with_stored_node(config.settings(advertised.endpoint), config.data_dir))
     keyring = process.keyring if keys is None else keys.initial_keyring()
-    node = _restore_node(stored.me, settings, keyring, opened.records, loop.time())
+    node = _restore_node(stored.me, settings, keyring, opened.records, boot)
     history = stack.enter_context(contextlib.closing(Historian(config, reporter)))
     driver = Driver(node, opened.store, transport, reporter, inbox, rebuild, history)
     driver.on_notification = partial(_dispatch, process.notifier, reporter, inspector, keys, claims, guard)
@@ -406,10 +407,11 @@ def _signal_event(*signals: signal.Signals) -> asyncio.Event:
 
 
 def _restore_node(
-    me: Peer, settings: NodeSettings, keyring: KeyRing, records: Sequence[Record], now: float
+    me: Peer, settings: NodeSettings, keyring: KeyRing, records: Sequence[Record], boot: str
 ) -> StateMachine:
     """Restores the node from the stored records, with a new random session for its packets."""
-    allocation = replace(settings.allocation, clock_offset_s=time.time() - now)
+    now = asyncio.get_running_loop().time()
+    allocation = replace(settings.allocation, clock_offset_s=time.time() - now, boot=boot)
     settings = replace(
         settings, allocation=allocation, keyring=keyring, session=secrets.token_bytes(SESSION_BYTES)
     )

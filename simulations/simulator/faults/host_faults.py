@@ -23,6 +23,7 @@ from simulations.simulator.faults.pool_changes import pool_of_block
 from simulations.simulator.faults.recoveries import mark_restored
 from simulations.simulator.faults.removal import Removal
 from simulations.simulator.observer import Observer
+from simulations.simulator.pools import size_of
 from simulations.simulator.workloads.clients import Client, Clients
 from simulations.simulator.workloads.stateful import StatefulSets
 from simulations.simulator.world.disk import Snapshot
@@ -35,6 +36,7 @@ from weaveipam.core.protocol.requests.pools import ChangeNetwork, ChangePool, Ne
 from weaveipam.core.protocol.requests.settings import SetCordoned
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
+from weaveipam.core.state.last_resort import RESERVE_MAX
 
 LEAVE_S = 0.5
 """Seconds until a daemon that has not left yet is asked to leave again."""
@@ -43,7 +45,7 @@ CORDON_S = 1.0
 RETURN_S = 3.0
 """The mean time between the removal of a lost machine and its return, if it returns."""
 RETURN_WAIT_S = 86_400.0
-"""Seconds for which the daemon of a returned machine waits for other members before it serves alone."""
+"""Seconds for which a returned daemon waits for other members, if the run may use up its boot reserve."""
 SYNC_WAIT_S = 120.0
 """Seconds for which a restarted daemon waits for other members in runs that restore snapshots."""
 
@@ -182,7 +184,7 @@ class FaultState:
                 self.restart_daemon(machine)
 
     def wait_for_members(self, seconds: float = SYNC_WAIT_S) -> None:
-        """Makes restarted daemons wait a long time for their peers, as the manual requires for snapshots."""
+        """Makes restarted daemons wait long for their peers, so that they use no old vote or key."""
         self.world.allocation = replace(self.world.allocation, sync_wait_s=seconds)
         for machine in self.world.machines.values():
             allocation = replace(machine.settings.allocation, sync_wait_s=seconds)
@@ -213,9 +215,11 @@ class FaultState:
             self.removed.discard(machine.name)
             self.gone.discard(machine.name)
             self.count("returned")
-            # The daemon must wait for a member. Alone, it could not learn of its removal, and would serve.
-            allocation = replace(machine.settings.allocation, sync_wait_s=RETURN_WAIT_S)
-            machine.settings = replace(machine.settings, allocation=allocation)
+            # Alone, the daemon serves only from its boot reserve, which small pools do not have. Clients may
+            # exhaust a large pool, and the reserve is then no longer safe. `old_disk_runs` covers the rest.
+            if any(size_of([pool]) >= RESERVE_MAX for pool in self.world.pools):
+                allocation = replace(machine.settings.allocation, sync_wait_s=RETURN_WAIT_S)
+                machine.settings = replace(machine.settings, allocation=allocation)
             self.restart_daemon(machine)
         elif not self.is_over:
             self.world.timeline.after(rng.expovariate(1 / RETURN_S), self.schedule_return, machine, rng)

@@ -11,7 +11,7 @@ boot. No running daemon now knows of the decision.
 4. A daemon is asked to create an overlapping pool, which contradicts the forgotten decision.
 
 The daemons must not end up with different configurations. They all have a long `sync_wait`, which is the time
-for which a restarted daemon waits for its peers, as the manual requires for restoring snapshots.
+for which a restarted daemon waits for its peers, because an elector votes once that has expired.
 
 The elector must forget only votes. If it has allocated or transferred anything since the snapshot, it is not
 restored, because it would use those addresses again, and no running daemon could stop it.

@@ -274,7 +274,8 @@ class Clients:
         """Sends one request for a member of `Pods`, which does its own retries. See `pods.Runtime`."""
         machine, pool = self.world.machines[node], self.client_pools()[0]
         client = self.active[pod] = Client(machine, pod, durable=False, pool=pool.name, network=pool.network)
-        request = Allocate(pod, wants=(Want(pools=(pool.name,)),), at=1 + int(self.world.now))
+        wants = (Want(pools=(pool.name,)),)
+        request = Allocate(pod, wants=wants, boot=machine.boot, at=1 + int(self.world.now))
 
         def on_response(response: Response | None) -> None:
             if isinstance(response, Allocated):
@@ -292,6 +293,7 @@ class Clients:
         self, client: Client, options: RequestOptions, behaviour: ClientBehaviour
     ) -> Client:
         client.network = options.network
+        is_pod = not (client.durable or client.ttl_s)  # the others use HTTP, so pools mix both orders
         request = Allocate(
             client.key,
             options.network,
@@ -303,7 +305,8 @@ class Clients:
             sticky=options.sticky,
             subject=options.subject,
             routed=options.routed,
-            packed=not (client.durable or client.ttl_s),  # such clients use HTTP, so pools mix both orders
+            packed=is_pod,
+            boot=client.machine.boot if is_pod else "",
             gateways=options.gateways,
             at=1 + int(self.world.timeline.now),
         )

@@ -149,7 +149,7 @@ class Machine:
         """The number of identities that the daemon has had."""
         self.has_uncounted_allocation = False
         """Whether peers could miss a rollback, as they have not been told of the latest allocation."""
-        self.paused = False
+        self._boots, self.paused = 1, False
         self.stepwise = False
         """Whether effects are performed one at a time, instead of in batches with a group commit."""
         self.mortality = 0.0
@@ -215,6 +215,11 @@ class Machine:
         return isinstance(self.node, Node) and self.node.is_adopting
 
     @property
+    def boot(self) -> str:
+        """The ID of the host's current boot."""
+        return f"{self.name}/{self._boots}"
+
+    @property
     def starts_count(self) -> int:
         """A counter that changes whenever the daemon starts, exits or takes a new identity."""
         return self._starts
@@ -258,7 +263,8 @@ class Machine:
         self.identity = identity
         rng = Random(f"{self.seed}/{self._starts}")
         session = Random(f"{self.seed}/{self._starts}/session").randbytes(SESSION_BYTES)
-        settings = replace(self.settings, session=session, keyring=keyring)
+        allocation = replace(self.settings.allocation, boot=self.boot)
+        settings = replace(self.settings, allocation=allocation, session=session, keyring=keyring)
         self.node = self._call(self._restore, identity, settings, rng, records, self._local_now)
         self._wake_at = self.node.wake_at
 
@@ -311,6 +317,7 @@ class Machine:
             self._port.abort(silent=True)
         self._terminate("lost its power")
         self.disk.lose_power()
+        self._boots += 1
 
     def move(self, endpoint: Endpoint) -> None:
         """Changes the host's address without informing a running daemon."""

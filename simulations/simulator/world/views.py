@@ -30,6 +30,7 @@ from weaveipam.core.protocol.requests.status import (
     Status,
 )
 from weaveipam.core.protocol.values import Allocation, MemberState, Order, Pool, RingId
+from weaveipam.core.state.last_resort import is_host_bound
 
 
 def addresses_of(allocation: Allocation) -> tuple[tuple[RingId, Range], ...]:
@@ -125,8 +126,12 @@ def count_free_addresses(machine: Machine, request: Allocate) -> int | None:
     The counters apply only to a plain request for any one address from pools that have a single family. They
     also do not reveal how close the daemon is to a pool's per-node limit, or whether another daemon has a
     lower address of a sequential pool.
+
+    Quarantined addresses do not count, and the boot reserve counts only for containers. Until a daemon's disk
+    is confirmed, nothing else counts.
     """
-    if len(request.wants) != 1 or not is_ready(machine):
+    status = machine.show(GetStatus(only_pools=()))
+    if len(request.wants) != 1 or not (isinstance(status, Status) and status.ready):
         return None
     (want,) = request.wants
     if want.within or want.prefix_length is not None or want.family is not None or want.index is not None:
@@ -138,7 +143,10 @@ def count_free_addresses(machine: Machine, request: Allocate) -> int | None:
     requested = [pool for pool in response.pools if pool.pool.name in want.pools]
     if any(_has_unreliable_counter(pool_use.pool) for pool_use in requested):
         return None
-    return sum(pool_use.free for pool_use in requested if not pool_use.pool.disabled)
+    enabled = [pool_use for pool_use in requested if not pool_use.pool.disabled]
+    reserve = sum(use.boot_reserve for use in enabled) if is_host_bound(request) else 0
+    ordinary = sum(use.free - use.boot_reserve - use.quarantined for use in enabled)
+    return reserve + (ordinary if status.disk_confirmed else 0)
 
 
 def _has_unreliable_counter(pool: Pool) -> bool:

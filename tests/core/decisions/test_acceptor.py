@@ -41,7 +41,7 @@ class Member:
 
     def perform(self, steps: Iterable[Step]) -> None:
         """Persists the writes in the steps, and the cooldowns, as a node does."""
-        for step in (*steps, self.local.record_cooldowns()):
+        for step in (*steps, *self.local.take_pending_writes()):
             if isinstance(step, Persist):
                 for key in step.delete:
                     self.disk.pop(key, None)

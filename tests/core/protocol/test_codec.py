@@ -367,6 +367,10 @@ RECORDS: dict[type, st.SearchStrategy[Record]] = {
         lambda f: st.builds(records.Cooled, ring(f), span(f), st.integers(0, 2**40))
     ),
     records.Cooling: FAMILY.flatmap(lambda f: st.builds(records.Cooling, ring(f), span(f))),
+    records.LastResortRange: FAMILY.flatmap(
+        lambda f: st.builds(records.LastResortRange, ring(f), span(f), st.none() | U64)
+    ),
+    records.ConfirmedBoot: st.builds(records.ConfirmedBoot, TEXT),
     records.RollbackMark: st.builds(records.RollbackMark, PEER, U64, U64, U64),
     records.Frozen: FAMILY.flatmap(
         lambda f: st.builds(
@@ -1088,8 +1092,9 @@ def _request(size: int, need: Need) -> transfer.SpaceRequest:
     ],
 )
 def test_headroom_keeps_its_released_encoding(sent: Message, released: str, received: Message) -> None:
-    """Requests and refusals of headroom have the bytes of 0.9.0, and no refill is mistaken for one."""
+    """Requests and refusals of headroom have the fields of 0.9.0, and no refill is mistaken for one."""
     header = Header(bytes(8), Peer("a", 1), Endpoint("a", 1), codec.WIRE_VERSION)
 
-    assert codec.encode_message(sent).hex() == released
+    fields = msgpack.unpackb(bytes.fromhex(released))
+    assert msgpack.unpackb(codec.encode_message(sent))[: len(fields)] == fields
     assert codec.decode_packet(codec.encode_packet(header, [sent])) == (header, (received,))

@@ -17,6 +17,7 @@ RELEASED = {
         "Leaving",
         "Left",
         "Departing",
+        "ConfirmedBoot",
     ),
 }
 

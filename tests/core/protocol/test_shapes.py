@@ -15,7 +15,7 @@ SHAPES = {
     2: "11c941f6e7528f51",
     3: "e54d3197e4d425d9",
     4: "dc7b273ff3bbd598",
-    5: "ea3f1064e8b549b1",
+    5: "84d25961c9a9d91c",
 }
 """
 Digests of the messages' shapes, by version.

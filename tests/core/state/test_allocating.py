@@ -80,7 +80,7 @@ def test_cooling_addresses_that_are_put_back_go_on_cooling(local: LocalState) ->
     """Cooling addresses that are put back keep their remaining cooldown, as one range."""
     block, _ = allocate(local, "block", 8)
     local.release_allocations([block], 1.0)
-    local.record_cooldowns()
+    local.cooldowns.take_write(local.pools)
     for at in (4, 0, 2):
         taken = local.pools.take(BLUE, 2, [Range(at, at + 2)], cooling=True)
         assert taken is not None
@@ -90,7 +90,7 @@ def test_cooling_addresses_that_are_put_back_go_on_cooling(local: LocalState) ->
     assert counts(local.pools.spaces[BLUE]) == (0, 8, 0)
     assert local.pools.spaces[BLUE].space.cooling_ranges() == (Range(0, 8),)
     assert local.cooldown_ends_at == 11.0
-    assert local.record_cooldowns() is None
+    assert local.cooldowns.take_write(local.pools) is None
 
 
 def test_the_rest_of_a_cooling_block_goes_on_cooling(local: LocalState) -> None:
@@ -98,12 +98,14 @@ def test_the_rest_of_a_cooling_block_goes_on_cooling(local: LocalState) -> None:
     block, _ = allocate(local, "block", 8)
     given = local.release_allocations([block], 1.0)
     assert given == [Persist((), (Leased(block).record_key,), Durability.PROCESS)]
-    assert local.record_cooldowns() == Persist((Cooling(V4, Range(0, 8)),), (), Durability.PROCESS)
+    assert local.cooldowns.take_write(local.pools) == Persist(
+        (Cooling(V4, Range(0, 8)),), (), Durability.PROCESS
+    )
     allocate(local, "part", 4)
 
     assert counts(local.pools.spaces[BLUE]) == (0, 4, 4)
     # The record of what is left from the fifth address on is a new one, and that of all the block is gone.
-    assert local.record_cooldowns() == Persist(
+    assert local.cooldowns.take_write(local.pools) == Persist(
         (Cooling(V4, Range(4, 8)),), (Cooling(V4, Range(0, 8)).record_key,), Durability.PROCESS
     )
 

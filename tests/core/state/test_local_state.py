@@ -54,7 +54,7 @@ class World:
 
     def persist(self, steps: Iterable[object]) -> None:
         """Perform the writes among some steps, and store the cooldowns, as a node does."""
-        for step in (*steps, self.local.record_cooldowns()):
+        for step in (*steps, *self.local.take_pending_writes()):
             if isinstance(step, Persist):
                 for key in step.delete:
                     self.disk.pop(key, None)
@@ -167,10 +167,10 @@ def test_surplus_records_are_deleted() -> None:
     said = Cooling(V4, Range(4, 12))
     world.disk[said.record_key] = said
     again = world.restored()
-    world.persist([again.record_cooldowns()])
+    world.persist(again.take_pending_writes())
 
     assert world.cooling_on_disk() == {Range(6, 12)}
-    assert again.record_cooldowns() is None
+    assert not again.take_pending_writes()
 
 
 @given(actions)

@@ -85,6 +85,7 @@ class Host:
     """What the disk holds after a power failure."""
     node: Any = None
     """A `Machine`, or None if the daemon is down. Tests read its internal state."""
+    boots: int = 1
 
 
 class Cluster:
@@ -100,6 +101,8 @@ class Cluster:
         """The keys with which daemons start."""
         self.preset = "test"
         """The timing preset of daemons that are added."""
+        self.has_boot_ids = False
+        """Whether daemons can tell a boot from a restart, and so keep a boot reserve."""
         self.late = 0.0
         """The probability that a packet is late."""
         self.hosts: dict[str, Host] = {}
@@ -161,6 +164,8 @@ class Cluster:
         host.peer = next((record.peer for record in records if isinstance(record, Identity)), host.peer)
         self._starts += 1
         settings = replace(host.settings, session=self._starts.to_bytes(8, "little"))
+        if self.has_boot_ids:
+            settings = replace(settings, allocation=replace(settings.allocation, boot=str(host.boots)))
         host.node = restore(host.peer, settings, Random(self.rng.random()), records, self.now)
 
     def crash(self, name: str) -> None:
@@ -172,6 +177,7 @@ class Cluster:
         """Stop the daemon. Its disk keeps only what was synced."""
         self.crash(name)
         self.hosts[name].disk = dict(self.hosts[name].synced)
+        self.hosts[name].boots += 1
 
     def upgrade_from_0_1(self) -> None:
         """Start all daemons again, on disks as 0.1.0 leaves them. The next decision needs all members."""

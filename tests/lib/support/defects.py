@@ -23,7 +23,7 @@ from simulations.simulator.faults.catalog import FAULTS
 from simulations.simulator.outcome import Outcome
 from simulations.simulator.parallel import cores, run_all
 from simulations.simulator.plan import SWARM, Plan
-from simulations.simulator.run import run
+from simulations.simulator.run import OLD_DISK, run
 from simulations.simulator.workloads import cluster_keys, policies
 from support.mutation import Mutation
 from weaveipam.core.access import _why_restricted
@@ -54,6 +54,7 @@ from weaveipam.core.requests.cluster_keys import ClusterKeys
 from weaveipam.core.requests.pool_choice import _implied_by_ranges
 from weaveipam.core.requests.routing import Routing
 from weaveipam.core.state.audit import audit
+from weaveipam.core.state.boot import BootCheck
 from weaveipam.core.state.coalescer import Coalescer
 from weaveipam.core.state.expiry import Expirations
 from weaveipam.core.state.gateways import GatewayReservations
@@ -685,6 +686,24 @@ DEFECTS = (
         faults=("restore",),
     ),
     defect(
+        "old-disk-trusted",
+        "A daemon whose host has booted serves from its whole disk without a peer.",
+        Mutation(BootCheck.restore, "self._stored.boot != self._boot", "False"),
+        caught_by="uniqueness records",
+        seed=1,
+        nodes=3,
+        faults=(OLD_DISK,),
+    ),
+    defect(
+        "inherited-addresses-not-quarantined",
+        "Heirs use the addresses of a removed node like any others.",
+        Mutation(LocalState.quarantine, "may_have_reserve(self.pools, pool_slice)", "False"),
+        caught_by="uniqueness records",
+        seed=1,
+        nodes=3,
+        faults=(OLD_DISK,),
+    ),
+    defect(
         "refusal-before-catching-up",
         "A daemon denies a pool that another one has just created.",
         Mutation(CatchUp.handle, "request.wait_s <= 0", "True"),
@@ -810,9 +829,10 @@ def _plant(name: str) -> None:
     for change in planted.changes:
         change.apply()
     # Few seeds draw all that a defect needs, and any change of the program makes these miss it.
-    for fault in planted.faults or ():
+    for fault in FAULTS.keys() & set(planted.faults or ()):
         FAULTS[fault] = FAULTS[fault]._replace(chance=1.0)
-    simulations.simulator.run.RECORD_RUN_CHANCE = 0.0  # these runs lack most of the faults that defects need
+    # These runs lack most of the faults that defects need.
+    simulations.simulator.run.RECORD_RUN_CHANCE = simulations.simulator.run.OLD_DISK_RUN_CHANCE = 0.0
     if planted.caught_by <= {"keys", "names"}:
         simulations.simulator.run.STICKY_RUN_CHANCE = 1.0
     for module, constant, value in planted.tuned:

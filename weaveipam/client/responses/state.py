@@ -48,6 +48,8 @@ class Status(Identity, DaemonState):
     """Identities whose removal is decided, and that still own addresses."""
     sealed: bool
     """Whether all packets are encrypted."""
+    disk_confirmed: bool
+    """False after a boot until the disk is confirmed. Meanwhile only containers get new addresses."""
 
 
 class Run(Place):

@@ -115,6 +115,7 @@ from weaveipam.core.protocol.requests.remote import (
     QuickRequest,
 )
 from weaveipam.core.protocol.requests.settings import (
+    ConfirmDisk,
     GetKeyring,
     SetCordoned,
     SetEndpoint,
@@ -183,7 +184,7 @@ class Node:
         self._losses = LossDetector(decisions, self._local, members)
         self._anti_entropy = anti_entropy = self._ANTI_ENTROPY(gossip, manager, decisions, rng)
         self._formation = formation = Formation(me, init_options(settings), settings.allocation, rng, now)
-        self._startup = startup = Startup(settings.allocation, gossip, manager, formation, anti_entropy, rng)
+        self._startup = startup = Startup(gossip, manager, decisions, formation, anti_entropy, rng)
         self._joiner = Joiner(settings, gossip, formation, packets, anti_entropy, startup, follower)
         self._splits = splits = Splits(decisions, self._local, members)
         self._queries = Queries(
@@ -473,6 +474,8 @@ class Node:
             self._local.set_object_labels(request.labels)
         elif isinstance(request, SetProfile):
             steps += self._gossip.profiles.publish(request.content)
+        elif isinstance(request, ConfirmDisk):
+            steps += self._startup.confirm_disk(request.by)
         elif isinstance(request, SetCordoned):
             steps += self._manager.cordon.change(now, cordoned=request.cordoned, may_stay=request.may_stay)
         else:
@@ -564,12 +567,12 @@ class Node:
         return [*steps, *self._consequences(now)] if has_consequences else [*steps]
 
     def _write(self, steps: Sequence[Step]) -> tuple[Persist, ...]:
-        """Merges the cooldown changes and all writes before this identity ends into at most one write."""
+        """Merges the pending writes and all writes before this identity ends into at most one write."""
         writes = [step for step in takewhile(_keeps_store, steps) if type(step) is Persist]
-        cooldowns = self._local.record_cooldowns()
-        if self._identity.has_left or not (writes or cooldowns):
+        pending = self._local.take_pending_writes()
+        if self._identity.has_left or not (writes or pending):
             return ()
-        return (combine(cooldowns, *writes),)
+        return (combine(*pending, *writes),)
 
     def _effects(self, steps: Sequence[Step]) -> list[Effect]:
         """Converts all steps except writes into effects. Consecutive messages to one target share packets."""

@@ -24,7 +24,7 @@ from weaveipam.core.node.join import Joiner
 from weaveipam.core.node.splits import Splits
 from weaveipam.core.node.startup import Startup
 from weaveipam.core.protocol.decisions import REMOVED_MAX
-from weaveipam.core.protocol.findings import NOT_READY, Problem, without_symptoms
+from weaveipam.core.protocol.findings import DISK_UNCONFIRMED, NOT_READY, Problem, without_symptoms
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Query, Reason, Refusal, Response
 from weaveipam.core.protocol.requests.allocation import GetAllocations, Lookup, LookupResult
@@ -62,6 +62,7 @@ from weaveipam.core.requests.allocation_list import AllocationLister
 from weaveipam.core.requests.routing import Routing
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.audit import audit, pod_problems, unreachable_owners
+from weaveipam.core.state.boot import why_unconfirmed
 from weaveipam.core.state.membership_view import display_name, reachable, with_advice
 from weaveipam.core.transfer.conflicts import all_conflicts, conflict_problems
 
@@ -396,7 +397,9 @@ class Queries:
 
     def _known_problems(self, now: float) -> tuple[Problem, ...]:
         """Returns the problems that the components and the daemon have already detected."""
+        is_unconfirmed = self._local.readiness.is_unconfirmed
         return (
+            *([Problem(DISK_UNCONFIRMED, why_unconfirmed(self._me.name))] if is_unconfirmed else ()),
             *self._splits.problems(now),
             *pod_problems(self._local),
             *self._manager.replicator.backlog.problems(now, is_alone=self._is_alone),
@@ -464,6 +467,7 @@ class Queries:
             lent=sum(loan.range.size for loan in conflicts.lent),
             duplicates=sum(duplicate.range.size for duplicate in conflicts.duplicates),
             closed=tuple(sorted(filter(self._local.trust.is_closed, owners))),
+            disk_confirmed=not self._local.readiness.may_be_outdated,
         )
 
     def _routes(self, query: GetRouting, now: float) -> RoutingView:

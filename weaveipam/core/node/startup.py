@@ -9,16 +9,19 @@ and the disk may have been restored from a snapshot. So the node does two things
   Those members are its *witnesses* (see `RollbackWitness`).
 
 The node starts serving once it has both replies. If no member replies, a node that was a member before serves
-alone after `sync_wait`. While the node is serving, this module keeps trying to reach members that it has lost
-contact with.
+alone after `sync_wait`. If its host has booted, it then allocates only from its boot reserve, and keeps
+asking until the replies confirm its disk (see `state/boot.py`). From then on, this module keeps trying to
+reach members that the node has lost contact with.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Sequence
+from itertools import chain
 from random import Random
 
+from weaveipam.core.decisions.member import DecisionMember
 from weaveipam.core.forming.formation import Formation
 from weaveipam.core.forming.rollback import WITNESSES_ASKED
 from weaveipam.core.gossip.duplicates import ANY_QUERY
@@ -43,7 +46,6 @@ from weaveipam.core.protocol.messages.identity import (
 from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.core.requests.address_manager import AddressManager
 from weaveipam.core.retry import Retry
-from weaveipam.core.state.settings import AllocationSettings
 
 SYNC_PEERS = 3
 """The number of members that are sent a `Sync` in each attempt."""
@@ -64,14 +66,16 @@ class Startup:
 
     def __init__(
         self,
-        settings: AllocationSettings,
         gossip: Gossip,
         manager: AddressManager,
+        decisions: DecisionMember,
         formation: Formation,
         anti_entropy: AntiEntropy,
         rng: Random,
     ) -> None:
-        self._settings = settings
+        self._settings = settings = manager.local.settings
+        self._readiness = manager.readiness
+        self._decisions = decisions
         self._gossip = gossip
         self._manager = manager
         self._formation = formation
@@ -121,6 +125,11 @@ class Startup:
         self._gossip.duplicates.serving = True
         return self._manager.serve(now)
 
+    def confirm_disk(self, by: str) -> list[Step]:
+        """Trusts the disk of a host that has booted. `by` says who vouches for the disk, for the log."""
+        is_news = self._readiness.is_unconfirmed
+        return [*self._manager.confirm_disk(), *([Report.info("disk-confirmed", by=by)] if is_news else [])]
+
     @property
     def wake_at(self) -> float:
         """When `wake` is next due, in seconds on the monotonic clock."""
@@ -131,7 +140,17 @@ class Startup:
         steps = [*self._audit(now), *self._contact_members(now), *self._serve_if_confirmed(now)]
         if not self._manager.serving and self._serve_at <= now:
             steps += self._serve_alone(now)
+        if self._readiness.is_unconfirmed and self._is_only_member():
+            steps += self.confirm_disk("the removal of all other members")
         return steps
+
+    def _is_only_member(self) -> bool:
+        """Returns whether the cluster has no other node, which could know more than this node's disk."""
+        state, local = self._decisions.acceptor.state, self._manager.local
+        return all(
+            peer.name == local.me.name or local.trust.is_removed(peer) or local.trust.is_closed(peer)
+            for peer in chain(state.electors, state.roster, local.rings.owners)
+        )
 
     def _audit(self, now: float) -> list[Step]:
         """Checks a few ring entries and members for memory corruption. It has no timer of its own."""
@@ -159,7 +178,7 @@ class Startup:
             case TableDigest() | Sync() | RingShare() | MemberShare():
                 return self._anti_entropy.receive(header, message, now, is_newcomer=self._has_joined)
             case Synced():
-                synced = self._anti_entropy.is_for_this_process(message) and not self._manager.serving
+                synced = self._anti_entropy.is_for_this_process(message) and not self._readiness.trusts_disk
                 return self._receive_synced(header, now) if synced else ()
             case WitnessRequest():
                 return self._receive_counter(header, message) if duplicates.holder(header) is None else ()
@@ -168,7 +187,7 @@ class Startup:
             case WitnessReply():
                 duplicates.note_admission(header)
                 response = self._manager.rollback.receive_reply(
-                    header, message, serving=self._manager.serving
+                    header, message, serving=self._readiness.trusts_disk
                 )
                 return response or self._serve_if_confirmed(now)
 
@@ -190,41 +209,47 @@ class Startup:
         return [] if is_own_name else [SendMessage(header.endpoint, WitnessReply(later, 0, request.process))]
 
     def _serve_if_confirmed(self, now: float) -> list[Step]:
-        """Starts serving if all witnesses have replied, or if one member has and the rest timed out."""
+        """Confirms the disk if all witnesses have replied, or one member has and the rest timed out."""
         rollback = self._manager.rollback
         if now < self._gossip.duplicates.refused_until:
             return []
-        if self._manager.serving or self._synced_at == math.inf:
+        if self._readiness.trusts_disk or self._synced_at == math.inf:
             return []
         timeout_s = self._settings.donor_timeout_s if rollback.confirmed else WITNESS_TIMEOUT_S
         has_timed_out = self._synced_at + timeout_s <= now
         is_confirmed = (rollback.confirmed and rollback.known) or (
             has_timed_out and rollback.has_any_response
         )
-        return self.serve(now) if is_confirmed else []
+        if not is_confirmed:
+            return []
+        return [*self.confirm_disk("other members"), *([] if self._manager.serving else self.serve(now))]
 
     def _serve_alone(self, now: float) -> list[Step]:
         """Starts serving without confirmation, and logs a warning if other daemons are known."""
-        steps = self.serve(now)
+        steps = [*(self._manager.confirm_disk() if self._is_only_member() else ()), *self.serve(now)]
         if self._formation.endpoints():
             source = "member" if self._synced_at == math.inf else "witness of its counter"
-            detail = f"no {source} responded; serving from the ranges that this daemon owned when it stopped"
+            addresses = "its boot reserve" if self._readiness.may_be_outdated else "the ranges on its disk"
+            detail = f"no {source} responded; serving from {addresses}"
             steps.insert(0, Report.warning("serving-alone", detail=detail))
         return steps
 
     def _contact_members(self, now: float) -> list[Step]:
         """
-        Syncs with other members before this node serves, or while it sees no live member.
+        Syncs with other members until this node trusts its disk, or while it sees no live member.
 
         Otherwise the node only announces itself to the known endpoints at which it sees no live member. That
         is necessary after restarts on both sides of a network partition, because neither side then knows a
         member of the other, and a daemon that has lost its store could form a second cluster.
         """
-        if self._sync.at > now:
+        members, readiness = self._gossip.members, self._readiness
+        # A member that has just appeared can confirm the disk, for which clients may be waiting.
+        can_confirm = readiness.is_unconfirmed and members.alive_count > 0
+        if self._sync.at > now and not (can_confirm and self._saw_no_member):
             return []
-        members = self._gossip.members
-        self._sync.at = now + (REJOIN_S if self._manager.serving else self._sync.pause_s)
-        if self._manager.serving and members.alive_count:
+        is_starting = can_confirm or not readiness.serving
+        self._sync.at = now + (self._sync.pause_s if is_starting else REJOIN_S)
+        if readiness.trusts_disk and members.alive_count:
             live_endpoints = frozenset(
                 member.endpoint for member in members.alive() if member.state is MemberState.ALIVE
             )
@@ -232,11 +257,8 @@ class Startup:
                 SendMessage(endpoint, members.me.rumour())
                 for endpoint in sorted(self._formation.endpoints_to_greet(live_endpoints))
             ]
-        if (
-            self._synced_at < math.inf
-            and not self._manager.serving
-            and now >= self._gossip.duplicates.refused_until
-        ):
+        if self._synced_at < math.inf and is_starting and now >= self._gossip.duplicates.refused_until:
+            self._saw_no_member = False
             return [*self._manager.rollback.ask(WITNESSES_ASKED)]
         alive = [member.endpoint for member in members.alive()]
         endpoints = alive or self._formation.endpoints()

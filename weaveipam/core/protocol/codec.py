@@ -209,12 +209,22 @@ _RECORDS: Mapping[int, type] = {
     41: records.Left,
     42: records.Departing,
     90: records.Cooled,
+    91: records.LastResortRange,
+    92: records.ConfirmedBoot,
 }
 """The record classes by tag. A tag is never reused for another record."""
 
 OPTIONAL_KINDS = frozenset(
     kind.__name__
-    for kind in (records.StoredName, records.EndedName, records.NamesListed, records.Cooled, records.Recalled)
+    for kind in (
+        records.StoredName,
+        records.EndedName,
+        records.NamesListed,
+        records.Cooled,
+        records.Recalled,
+        records.LastResortRange,
+        records.ConfirmedBoot,
+    )
 )
 """
 The kinds of records (see `RecordKey.kind`) that an older release may safely ignore.

@@ -20,6 +20,9 @@ from ring.address import Family, format_address
 CNI = "cni/"
 """The prefix of the keys of CNI containers."""
 
+DOCKER = "docker/"
+"""The prefix of the keys of Docker's IPAM driver."""
+
 _ATTACHMENT = re.compile(CNI + r"(?P<network>[^/]+)/(?P<container>[^/]+)/(?P<ifname>[^/]+)")
 
 
@@ -171,7 +174,7 @@ def workload_name(key: str, labels: Mapping[str, str]) -> str:
     """
     if "pod" in labels:
         return f"{labels['namespace']}/{labels['pod']}" if "namespace" in labels else labels["pod"]
-    if "container" in labels and key.startswith("docker/"):
+    if "container" in labels and key.startswith(DOCKER):
         return labels["container"]
     return key
 
@@ -214,7 +217,7 @@ def user_of(key: str, labels: Mapping[str, str]) -> User:
     return User("key", key)
 
 
-LOCAL_PREFIXES = (GATEWAY, NODE, CNI, "docker/")
+LOCAL_PREFIXES = (GATEWAY, NODE, CNI, DOCKER)
 """The prefixes of the keys that belong to one host, so that no other daemon is searched for them."""
 OWN_PREFIXES = (
     *LOCAL_PREFIXES,

@@ -207,6 +207,36 @@ class Cooled:
 
 
 @dataclass(frozen=True, slots=True)
+class LastResortRange:
+    """Addresses in this daemon's boot reserve, or in quarantine. See `weaveipam.core.state.last_resort`."""
+
+    raises_counter: ClassVar[bool] = False
+    ring: RingId
+    range: Range
+    quarantined_at: int | None = None
+    """The number of the last decision when the quarantine began, or None for the boot reserve."""
+
+    @property
+    def record_key(self) -> RecordKey:
+        """A key for the ring and the first address."""
+        return RecordKey("LastResortRange", f"{self.ring}/{self.range.start:032x}")
+
+    def is_consistent(self) -> bool:
+        """Returns whether the range fits the ring's address family."""
+        return inside(self.ring.family, (self.range,))
+
+
+@dataclass(frozen=True, slots=True)
+class ConfirmedBoot(Single):
+    """The last boot of the host in which this disk was confirmed to be current."""
+
+    raises_counter: ClassVar[bool] = False
+    kind = "ConfirmedBoot"
+    boot: str
+    """The value of `AllocationSettings.boot`."""
+
+
+@dataclass(frozen=True, slots=True)
 class Frozen:
     """
     COMPAT(0.1.0, stored): a range that two daemons claimed with the same token.
@@ -289,6 +319,8 @@ class PendingGrant:
 
     A leaving daemon keeps acknowledged grants, so that it knows where its allocations went.
     """
+    quarantined: tuple[LastResortRange, ...] = ()
+    """The parts of the runs that the receiver must quarantine."""
 
     @property
     def parts(self) -> tuple[RingRuns, ...]:
@@ -577,6 +609,8 @@ Record: TypeAlias = (
     | Leased
     | Cooling
     | Cooled
+    | LastResortRange
+    | ConfirmedBoot
     | PendingGrant
     | Frozen
     | Lent

@@ -35,7 +35,7 @@ from ring.ring import Peer
 from weaveipam.core.decisions.acceptor import AcceptorState
 from weaveipam.core.protocol.decisions import NameRecord, RingRanges
 from weaveipam.core.protocol.effects import Durability, Persist, Report, Step
-from weaveipam.core.protocol.keys import CNI, GATEWAY, NODE
+from weaveipam.core.protocol.keys import GATEWAY, LOCAL_PREFIXES, NODE
 from weaveipam.core.protocol.messages.names import NameReply
 from weaveipam.core.protocol.records import Recalled, Record
 from weaveipam.core.protocol.requests.allocation import Allocate, Release
@@ -46,6 +46,7 @@ from weaveipam.core.replication.record_fetch import PAUSE_MAX, RecordFetch, Send
 from weaveipam.core.replication.replica_set import ReplicaSet
 from weaveipam.core.retry import Retry
 from weaveipam.core.rules import RULES
+from weaveipam.core.state.boot import why_unconfirmed
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, display_name
 from weaveipam.core.state.name_store import NameList, Place, names_in_use
@@ -188,8 +189,8 @@ class Recall:
             return _WHY_LISTED
         if allocation is None:
             return self._delay_release_of_unknown(key)
-        if (is_durable_record(allocation) or allocation.is_idle) and not local.readiness.serving:
-            return f"{local.me.name} is still starting, and its disk may be out of date. Try again."
+        if (is_durable_record(allocation) or allocation.is_idle) and not local.readiness.trusts_disk:
+            return self._why_untrusted("its disk may be out of date")
         if self._receipts.is_unverified(allocation):
             return self.why_waiting()
         if self._may_be_outdated(allocation):
@@ -214,14 +215,20 @@ class Recall:
 
     def _delay_release_of_unknown(self, key: str | None) -> str | None:
         """Does the work of `delay_release` for a key that the disk lacks, but an elector may have."""
-        if key is None or key.startswith((CNI, GATEWAY, NODE)):
+        if key is None or key.startswith(LOCAL_PREFIXES):
             return None
-        if not self._local.readiness.serving:
-            return f"{self._local.me.name} is still starting, and does not know key {key} yet. Try again."
+        if not self._local.readiness.trusts_disk:
+            return self._why_untrusted(f"does not know key {key} yet")
         if not self.is_pending():
             return None
         self.schedule()
         return self.why_waiting()
+
+    def _why_untrusted(self, consequence: str) -> str:
+        """Explains that the daemon is starting, with a `consequence`, or that its disk is unconfirmed."""
+        if self._local.readiness.is_unconfirmed:
+            return why_unconfirmed(self._local.me.name)
+        return f"{self._local.me.name} is still starting, and {consequence}. Try again."
 
     def _is_listed(self, place: Place) -> bool:
         """Returns whether a ballot has collected an earlier identity's record, and would miss a tombstone."""

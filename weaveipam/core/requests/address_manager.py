@@ -57,6 +57,7 @@ from weaveipam.core.requests.cluster_keys import ClusterKeys
 from weaveipam.core.requests.confirmation import Confirmation
 from weaveipam.core.requests.node_block_limits import NodeBlockLimits
 from weaveipam.core.requests.releases import Releases
+from weaveipam.core.state.boot import BootCheck
 from weaveipam.core.state.changes import Changes
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import Advise, MembershipView, is_present, no_advice
@@ -104,6 +105,7 @@ class AddressManager:
         self.waiting = WaitingClients()
         self.donor = Donor(membership, rng, self.local)
         self.rollback = RollbackWitness(me, settings, membership, process, self.readiness)
+        self.boot = BootCheck(settings.boot, self.readiness)
         self.reclaimer = Reclaimer(membership, rng, self.local, self.donor)
         self.leaver = Leaver(membership, rng, self.local, self.donor)
         self.cordon = Cordon(membership, rng, self.local, self.donor, self.leaver)
@@ -154,6 +156,7 @@ class AddressManager:
         )
         self.leaver.restore(other_records, now)
         self.replicator.recall.restore(other_records)
+        self.boot.restore(other_records)
         self.rollback.restore((record for record in other_records if isinstance(record, RollbackMark)), now)
         return [*self.local.restore(genesis, pools, records, now), *resolve_stale_waits(self.local, now)]
 
@@ -165,7 +168,15 @@ class AddressManager:
         # `forming/rollback.py`.
         if self.local.allocations:
             self.rollback.raise_soon(now)
-        return self._report_if_ready()
+        return [*self.boot.store(), *self._report_if_ready()]
+
+    def confirm_disk(self) -> list[Step]:
+        """Trusts the disk until the host's next boot, and retries the requests that have waited for that."""
+        if not self.readiness.may_be_outdated:
+            return []
+        self.readiness.may_be_outdated, self.local.changes.conditions = False, True
+        self.local.pools.review_all()
+        return self.boot.store()
 
     def admit(self, now: float) -> list[Step]:
         """Records that this daemon has been admitted, so that it may request addresses from other members."""
@@ -208,7 +219,7 @@ class AddressManager:
     def identity_records(self) -> tuple[RecordKey, ...]:
         """Returns the keys of the records to delete when this daemon takes a new identity."""
         keys = (*self.local.identity_keys(), *self.donor.grants.keys(), *self.rollback.identity_keys())
-        return (*keys, *self.leaver.identity_keys())
+        return (*keys, *self.leaver.identity_keys(), *self.boot.identity_keys())
 
     # Reacting to changes
 
@@ -437,9 +448,9 @@ class AddressManager:
         """
         Returns the approximate number of free addresses in each pool, to be spread by gossip.
 
-        The result is empty while this node cannot donate, because it is not serving yet or is leaving.
+        The result is empty while this node cannot donate, because it is starting or leaving.
         """
-        return self.local.pools.hints() if self.serving and not self.leaver.leaving else ()
+        return self.local.pools.hints() if self.readiness.trusts_disk and not self.leaver.leaving else ()
 
     # Timers
 

@@ -37,6 +37,7 @@ from weaveipam.core.requests.replies import Replies
 from weaveipam.core.requests.resolve import resolve
 from weaveipam.core.requests.shortage import Shortage
 from weaveipam.core.requests.supply import Supply, allocation_for
+from weaveipam.core.state.last_resort import is_host_bound
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.sticky_names import sticky_name_of
 from weaveipam.core.transfer.search import Searches
@@ -161,7 +162,7 @@ def _normalized(request: Allocate) -> Allocate:
     name = sticky_name_of(request)
     return replace(
         request,
-        key="",
+        key="host-bound" if is_host_bound(request) else "",
         labels=(),
         sticky=bool(name),
         sticky_name=name,

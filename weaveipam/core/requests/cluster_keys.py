@@ -85,7 +85,7 @@ class ClusterKeys:
             return not_ready
         if allocation is None or not allocation.cluster_wide:
             return self._donor.handle_request(header, request, now)
-        if not self._local.readiness.serving:
+        if not self._local.readiness.trusts_disk:
             return not_ready
         match self._confirmation.of(allocation):
             case Verdict.CONFIRMED:

@@ -26,6 +26,7 @@ from weaveipam.core.requests.explain import (
 from weaveipam.core.requests.node_block_limits import NodeBlockLimits
 from weaveipam.core.requests.replies import Replies
 from weaveipam.core.requests.resolve import AddressQuery
+from weaveipam.core.state.boot import why_unconfirmed
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.sticky_names import is_name_address, lacks_name_pool, name_place
 from weaveipam.core.transfer.search import Searches
@@ -79,12 +80,19 @@ class Shortage:
             refusal = self._block_limits.why_full(query) or refusal
         return self._replies.refuse(waiting, refusal)
 
+    def wait_for_confirmation(self, waiting: WaitingClient) -> list[Step]:
+        """Queues a request until the disk is confirmed, or an address of the boot reserve is released."""
+        waiting.query = None
+        return self._replies.wait(waiting)
+
     def search_for(self, waiting: WaitingClient) -> Search | None:
         """Returns the search that a request is waiting for, if any."""
         return None if waiting.query is None else self._searches.get(waiting.query)
 
     def why_late(self, waiting: WaitingClient, search: Search | None) -> Refusal:
         """Returns the `Refusal` for a request that has timed out. `search` is the one that it waited for."""
+        if self._local.readiness.is_unconfirmed:
+            return Refusal(Reason.NOT_READY, why_unconfirmed(self._local.me.name))
         query, ready = waiting.query, self._local.readiness.serving and self._local.readiness.admitted
         holder = None if query is None else self.holder_of_name(query.pool_slice.ring, query.within)
         place = name_place(waiting.request)

@@ -148,6 +148,7 @@ def _pool_use(
     owned = sum(space.owned for space in spaces)
     used = sum(space.used for space in spaces) - sum(foreign.get(pool_slice, 0) for pool_slice in slices)
     cooling = sum(space.space.cooling_count for space in spaces)
+    last_resort = [(local.last_resort.of(local.pools, it), local.pools.spaces[it].space) for it in slices]
     return PoolUse(
         pool,
         size=sum(space.size for space in spaces),
@@ -163,6 +164,10 @@ def _pool_use(
             _count_spare(local, pool_slice)
             for pool_slice in slices
             if pool.per_node and not pool_slice.reserved
+        ),
+        boot_reserve=sum(space.free_within(part) for ranges, space in last_resort for part in ranges.reserve),
+        quarantined=sum(
+            space.free_within(part) for ranges, space in last_resort for part in ranges.quarantined
         ),
     )
 

@@ -228,5 +228,5 @@ def _has_arrived(record: PendingGrant, rings: Rings) -> bool:
 
 def grant_message(record: PendingGrant, request: int) -> Grant:
     """Builds the wire message for a grant."""
-    contents = (record.also, record.allocations, record.cooling, record.lent)
+    contents = (record.also, record.allocations, record.cooling, record.lent, record.quarantined)
     return Grant(record.grant, request, record.ring, record.runs, *contents)

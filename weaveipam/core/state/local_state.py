@@ -37,6 +37,7 @@ from weaveipam.core.protocol.records import (
     Cooling,
     Departing,
     Frozen,
+    LastResortRange,
     Leased,
     Lent,
     Owned,
@@ -55,6 +56,7 @@ from weaveipam.core.state.extent import changed_ranges, merge_spans
 from weaveipam.core.state.foreign import ForeignAllocations, LentAddresses, is_owned_here, report_lost
 from weaveipam.core.state.grants import Grants
 from weaveipam.core.state.inspections import Inspections
+from weaveipam.core.state.last_resort import LastResort, may_have_reserve
 from weaveipam.core.state.lost_names import LostNames
 from weaveipam.core.state.membership_view import Advise, no_advice
 from weaveipam.core.state.name_store import NameStore, Place
@@ -73,8 +75,8 @@ class LocalState:
     """
     The rings, pools and allocations of one daemon.
 
-    Methods that change the state return the writes that persist the change. Cooldowns are the exception:
-    `record_cooldowns` returns a single write for all of them after each input to the node.
+    Methods that change the state return the writes that persist the change. Cooldowns and last-resort
+    addresses are the exceptions: `take_pending_writes` returns their writes after each input to the node.
     """
 
     def __init__(self, me: Peer, settings: AllocationSettings, advise: Advise = no_advice) -> None:
@@ -120,6 +122,7 @@ class LocalState:
         self.pod_cidrs = dict(settings.pod_cidrs)
         """This node's `podCIDRs` by family, or empty if they are not known yet."""
         self.cooldowns = CooldownRecords()
+        self.last_resort = LastResort()
         self._reuse_order = ReuseOrder()
         self.trust = TrustFilter(me)
         self.advise = advise
@@ -178,19 +181,27 @@ class LocalState:
         for cooling in (record for record in records if isinstance(record, Cooling | Frozen)):
             self.start_cooldown(cooling.ring, cooling.range, now)
         self._reuse_order.restore(self.pools, (record for record in records if isinstance(record, Cooled)))
+        self._restore_last_resort(record for record in records if isinstance(record, LastResortRange))
         delete_frozen = Persist((), tuple(record.record_key for record in frozen), Durability.PROCESS)
         return [*division, delete_frozen] if frozen else division
+
+    def _restore_last_resort(self, records: Iterable[LastResortRange]) -> None:
+        """Loads the last-resort ranges, except addresses that were transferred during a downgrade."""
+        self.last_resort.restore(records)
+        for record in self.last_resort:
+            for lost in subtract([record.range], self._received(record.ring, record.range)):
+                self.last_resort.remove(record.ring, lost)
 
     def _pools_of(self, pools: Iterable[Pool], genesis: ClusterGenesis) -> Pools:
         return Pools(pools, self.settings.cooldown_s, genesis.pools)
 
     def identity_keys(self) -> tuple[RecordKey, ...]:
         """
-        Returns the keys of the cooldown, loan and name records, which a new identity must delete.
+        Returns the keys of the cooldown, loan, name and last-resort records, which a new identity deletes.
 
         Allocations are not included, because they survive a change of identity.
         """
-        return (*self.cooldowns.keys(), *self.loans.keys(), *self.names.keys())
+        return (*self.cooldowns.keys(), *self.loans.keys(), *self.names.keys(), *self.last_resort.keys())
 
     def _divide_unowned(self, genesis: ClusterGenesis) -> list[Step]:
         """Assigns pool addresses that have no owner to the seeds, as in the cluster's initial division."""
@@ -397,9 +408,17 @@ class LocalState:
         self.changes.freed += ((pool_slice.ring, addresses) for pool_slice, addresses in ended)
         return [self._reuse_order.note(self.pools, ended)]
 
-    def record_cooldowns(self) -> Persist | None:
-        """Returns the write that brings the stored cooldowns up to date, or None if they already are."""
-        return self.cooldowns.take_write(self.pools)
+    def take_pending_writes(self) -> list[Persist]:
+        """Returns the writes that bring the stored cooldowns and last-resort ranges up to date."""
+        return [*filter(None, (self.cooldowns.take_write(self.pools), self.last_resort.take_write()))]
+
+    def quarantine(self, ring: RingId, addresses: Range, since: int) -> None:
+        """Quarantines the part of a range that can be in a boot reserve. `since` is a decision number."""
+        for pool_slice, piece in self.pools.areas_in(ring, addresses):
+            if may_have_reserve(self.pools, pool_slice):
+                reserve = self.last_resort.of(self.pools, pool_slice).reserve
+                for part in subtract(self._received(ring, piece), reserve):
+                    self.last_resort.add(LastResortRange(ring, part, since))
 
     def start_cooldown(
         self, ring: RingId, addresses: Range, now: float, *, include_untracked: bool = False
@@ -498,7 +517,10 @@ class LocalState:
             self._empty_spaces(span, deleted)
         self.pools.change(pools, changes, region)
         for span in region:
-            writes.append(self.rings.remove(span.ring, self.pools.outside(span)))
+            outside = self.pools.outside(span)
+            writes.append(self.rings.remove(span.ring, outside))
+            for addresses in outside:
+                self.last_resort.remove(span.ring, addresses)
             self._rebuild_spaces(span)
         for record in cooling:
             self.start_cooldown(record.ring, record.range, now)
@@ -574,7 +596,7 @@ class LocalState:
 
     def apply_decision(self, decided: RingRuns, now: float) -> RingChange:
         """
-        Merges the owners that a decision assigns. Addresses gained from removed members start a cooldown.
+        Merges the owners that a decision assigns. The addresses of removed members are quarantined, and cool.
 
         A decision can also assign owners to addresses that it removes from a pool. Those addresses are
         skipped.
@@ -597,6 +619,7 @@ class LocalState:
                 continue  # a name address is in no ARP cache, so it needs no cooldown
             for run in before.within(gained):
                 self.start_cooldown(decided.ring, run.range, now)
+                self.quarantine(decided.ring, run.range, self.trust.generation_max)
         return change
 
     # Ownership changes
@@ -624,6 +647,7 @@ class LocalState:
         returning = subtract(awaited, change.gained) if awaited else ()
         for lost in (*change.lost, *returning):
             self.changes.lost.append((ring, lost))
+            self.last_resort.remove(ring, lost)
             for owned in subtract([lost], self.awaited(before.within(lost))):
                 self.pools.lose(ring, owned)
             for allocation in self.allocations.within(ring, lost):

@@ -17,10 +17,26 @@ class Readiness:
     """
     reason: str = "the daemon has just started"
     """Why the daemon is not serving yet, as a sentence for its status. Meaningless once it is serving."""
+    may_be_outdated: bool = False
+    """
+    Whether the host has booted, and nothing has confirmed since that its disk is current.
+
+    The daemon then allocates only from its boot reserve, and transfers no addresses (see `last_resort`).
+    """
     may_lack_votes: bool = False
     """
     Whether the daemon is an elector that may have forgotten its votes, because its disk was rolled back.
     """
+
+    @property
+    def trusts_disk(self) -> bool:
+        """Whether the daemon is serving, and may rely on its disk for what it owns and has allocated."""
+        return self.serving and not self.may_be_outdated
+
+    @property
+    def is_unconfirmed(self) -> bool:
+        """Whether the daemon is serving, but only from its boot reserve."""
+        return self.serving and self.may_be_outdated
 
     @property
     def voting(self) -> bool:

@@ -30,7 +30,7 @@ class AllocationSettings:
     the more addresses a pool needs.
     """
     sync_wait_s: float = 5.0
-    """How long a restarted daemon waits to hear from another member before it serves requests on its own."""
+    """How long a restarted daemon waits to hear from another member before it continues on its own."""
     rollback_counter_s: float = 1.0
     """How soon after an allocation a daemon sends other members the counter that reveals disk rollbacks."""
     donor_timeout_s: float = 0.5
@@ -125,6 +125,8 @@ class AllocationSettings:
     """
     The Unix time at which the monotonic clock was 0, or None if unknown. Used only to timestamp idle names.
     """
+    boot: str = ""
+    """A value that changes whenever the host boots. If it is empty, the daemon always trusts its disk."""
     pending_max: int = 1024
     """The most requests that may be waiting. Further ones are rejected as overloaded."""
     names_max: int = 100_000

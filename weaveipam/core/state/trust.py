@@ -42,7 +42,7 @@ class TrustFilter:
         self._closed: frozenset[Peer] = frozenset()
         self._excluded: frozenset[Peer] = frozenset()
         """The members that are fenced, closed or removed, and so receive no addresses."""
-        self._generation_max = 0
+        self.generation_max = 0
         """The number of the last decision that this daemon has applied."""
         self._has_promised = False
         self.absent: frozenset[Peer] = frozenset()
@@ -63,7 +63,7 @@ class TrustFilter:
             removed: Members whose addresses have been taken.
             generation_max: The number of the last decision that this daemon knows.
         """
-        self._fenced, self._removed, self._generation_max = fenced, removed, generation_max
+        self._fenced, self._removed, self.generation_max = fenced, removed, generation_max
         self._closed = frozenset(closed)
         self._excluded = removed.union(fenced, self._closed)
 
@@ -118,5 +118,5 @@ class TrustFilter:
         for run in ownership.runs:
             if self._has_promised and RULES.ignores_late_grant(run, self._me, self._removed):
                 continue
-            if RULES.trusts(run, self._fenced, self._generation_max):
+            if RULES.trusts(run, self._fenced, self.generation_max):
                 yield from pools.clip(ownership.ring, run)

@@ -32,8 +32,9 @@ to one member in one grant, at the cost of a less even distribution.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
+from functools import partial
 from random import Random
 
 from ring.address import Range, meeting, subtract, union
@@ -52,11 +53,12 @@ from weaveipam.core.protocol.messages.transfer import (
     SpaceRequest,
 )
 from weaveipam.core.protocol.name_pools import describe_address_ranges
-from weaveipam.core.protocol.records import Leased, PendingGrant, Record
+from weaveipam.core.protocol.records import LastResortRange, Leased, PendingGrant, Record
 from weaveipam.core.protocol.values import Allocation, CoolingRange, RingId, RingRuns, by_ring
 from weaveipam.core.state import sticky_names
 from weaveipam.core.state.grants import UNSOLICITED, grant_message
 from weaveipam.core.state.home_ranges import HomeRanges
+from weaveipam.core.state.last_resort import RESERVE_MAX
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, as_identity, is_present
 from weaveipam.core.state.node_blocks import block_of, block_size, ranges_of
@@ -110,6 +112,7 @@ class Donor:
         # A grant has one change for each ring that it affects, and `won` has the new ring entries of that
         # change.
         first_change, *other_changes = contents.changes
+        quarantined = self._hand_over_last_resort(contents, request)
         record = PendingGrant(
             self._rng.getrandbits(63),
             receiver,
@@ -119,6 +122,7 @@ class Donor:
             contents.allocations,
             contents.cooling,
             contents.loans,
+            quarantined=quarantined,
         )
         self.grants.add(record, request, now)
         ranges = describe_address_ranges(
@@ -129,12 +133,36 @@ class Donor:
         fields: list[tuple[str, str | int]] = [("peer", str(receiver)), ("range", ranges)]
         if contents.allocations:
             fields.append(("leases", len(contents.allocations)))
+        # The receiver gossips quarantined addresses, so that it hears of them first from the grant.
+        published = () if quarantined else contents.changes
         return [
             combine(contents.persist, Persist((record,), (), Durability.HOST)),
             SendMessage(member.endpoint, grant_message(record, request)),
-            *(Publish(Ownership(change.ring, change.won)) for change in contents.changes),
+            *(Publish(Ownership(change.ring, change.won)) for change in published),
             Report(Level.INFO, event, tuple(fields)),
         ]
+
+    def _hand_over_last_resort(
+        self, contents: TransferredContents, request: int
+    ) -> tuple[LastResortRange, ...]:
+        """
+        Forgets the last-resort addresses in a grant, and returns those that the receiver must quarantine.
+
+        A receiver that has requested the addresses needs them, so it quarantines none.
+        """
+        local = self._local
+        removed = [
+            record
+            for change in contents.changes
+            for run in change.won
+            for record in local.last_resort.remove(change.ring, run.range)
+        ]
+        if request != UNSOLICITED:
+            return ()
+        number = local.trust.generation_max
+        return tuple(
+            replace(it, quarantined_at=number) if it.quarantined_at is None else it for it in removed
+        )
 
     def handle_request(self, header: Header, request: SpaceRequest, now: float) -> list[Step]:
         """
@@ -146,7 +174,7 @@ class Donor:
             return []
         pool_slice = self._local.pools.slice_for(request.pool, request.ring, request.within)
         is_known_pool = pool_slice in self._local.pools.spaces  # if not, one side has missed a decision
-        if not self._local.readiness.serving or not is_known_pool or not self.can_receive(header.sender):
+        if not is_known_pool or not self.can_receive(header.sender):
             # The request may be a delayed packet from a daemon that has since died or taken a new identity,
             # and would never use the grant. A daemon that is wrongly considered dead will ask again once the
             # members know that it is alive.
@@ -252,23 +280,57 @@ class Donor:
         self, pool_slice: PoolSlice, request: SpaceRequest, requester: Peer
     ) -> Range | None:
         """Selects free addresses for a peer's request, or returns None if this daemon has none to spare."""
-        pool_space, home = self._local.pools.spaces[pool_slice], self.home_ranges.of(pool_slice)
+        local = self._local
+        pool_space, home = local.pools.spaces[pool_slice], self.home_ranges.of(pool_slice)
         if request.need is Need.REFILL and request.within:  # the peer is prefetching its own home ranges
             return take_home_range(
-                pool_space, request.within, home, self._local.rings[request.ring], self._local.me, requester
+                pool_space, request.within, home, local.rings[request.ring], local.me, requester
             )
-        watermark = self._local.settings.watermark(pool_space.owned, pool_space.size)
+        watermark = local.settings.watermark(pool_space.owned, pool_space.size)
         if request.need is Need.HEADROOM and self.headroom.is_for_other_nodes(pool_slice):
             return select_block(pool_space, home, pool_space.owned)
         if request.need is Need.HEADROOM and self.headroom.applies_to(pool_slice):
             theirs = [run.range for run in self.headroom.runs_in(pool_slice) if run.owner == requester]
             spare = count_spare(pool_space, sum(addresses.size for addresses in theirs), watermark)
-            return select_block(pool_space, home, spare, theirs)
-        return take_donation(pool_space, request, home, watermark)
+            select = partial(select_block, pool_space, most=spare, beside=theirs)
+            return self._select_headroom(pool_slice, select, may_give_up=request.is_last_resort)
+        donate = partial(take_donation, pool_space, request, home, watermark)
+        if sum(addresses.size for addresses in request.within) == request.size:  # exactly these addresses
+            return donate(avoid=())
+        last_resort, pools = local.last_resort, local.pools
+        avoid = last_resort.of(pools, pool_slice).both
+        if request.need is Need.COOLING and not pool_space.space.lowest(request.size, request.within, avoid):
+            has_free = last_resort.give_up(pools, pool_slice, request.size, request.within)
+            avoid = last_resort.of(pools, pool_slice).both if has_free else ()  # otherwise they are cooling
+        return donate(avoid=avoid)
+
+    def _select_headroom(
+        self, pool_slice: PoolSlice, select: Callable[[Sequence[Range]], Range | None], *, may_give_up: bool
+    ) -> Range | None:
+        """
+        Selects a block for a peer's headroom. `select` takes the ranges to avoid, and returns the best block.
+
+        Fragments would cost the peer many routes. So if quarantined addresses make a much larger block, this
+        daemon grants the oldest such block, or nothing. It grants its boot reserve only if it has no other.
+        """
+        last_resort, pools = self._local.last_resort, self._local.pools
+        home, ranges = self.home_ranges.of(pool_slice), last_resort.of(pools, pool_slice)
+        best = select(union((*home, *ranges.reserve)))
+        if best is None:
+            has_given_up = may_give_up and select(home) and last_resort.give_up(pools, pool_slice, 1, ())
+            return self._select_headroom(pool_slice, select, may_give_up=False) if has_given_up else None
+        wanted = min(best.size, RESERVE_MAX)
+        ordinary = select(union((*home, *ranges.both))) if ranges.quarantined else best
+        if ordinary is not None and 2 * ordinary.size >= wanted:
+            return ordinary
+        for newer in last_resort.without_oldest(pools, pool_slice) if may_give_up else ():
+            if (block := select(union((*home, *newer)))) is not None and block.size >= wanted:
+                return block
+        return None
 
     def survey(self, header: Header, survey: PieceSurvey) -> list[Step]:
         """Tells a peer that is assembling a block which of the listed pieces are completely free here."""
-        if not self._local.readiness.serving:
+        if not self._local.readiness.trusts_disk:
             return refuse(header, survey, RefusalReason.NOT_READY)
         pool_slice = PoolSlice(survey.pool, survey.ring)
         free = tuple(addresses for addresses in survey.pieces if self._is_free(pool_slice, addresses))
@@ -278,7 +340,7 @@ class Donor:
         """Grants exactly the requested piece of a block, or refuses."""
         if self.grants.was_granted(header.sender, request.request):
             return []
-        if not self._local.readiness.serving or not self.can_receive(header.sender):
+        if not self.can_receive(header.sender):
             return refuse(header, request, RefusalReason.NOT_READY)
         pool_slice = PoolSlice(request.pool, request.ring)
         pool_space = self._local.pools.spaces.get(pool_slice)
@@ -301,9 +363,13 @@ class Donor:
         return self.grant(request.ring, request.piece, header.sender, request.request, now, cooling)
 
     def can_receive(self, peer: Peer) -> bool:
-        """Returns whether a peer is reachable, and is not leaving, removed or marked as absent."""
+        """
+        Returns whether this daemon may transfer addresses to a peer now.
+
+        The daemon must trust its disk, and the peer must be reachable, and not leaving, removed or absent.
+        """
         is_eligible = self._local.trust.may_receive(peer) and peer not in self._local.departing
-        return is_eligible and is_present(peer, self._membership)
+        return is_eligible and self._local.readiness.trusts_disk and is_present(peer, self._membership)
 
     def _is_free(self, pool_slice: PoolSlice, addresses: Range, requester: Peer | None = None) -> bool:
         """

@@ -11,6 +11,7 @@ minutes to arrive in a large cluster.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection
 from heapq import nlargest
 from random import Random
@@ -54,7 +55,8 @@ class DonorChoice:
         rich = self._rich_donors(query) if is_poor else []
         if search.need is not Need.REFILL:
             return [*dict.fromkeys((*rich, *self._donors_by_hints(search)))]
-        search.rich = set(rich)
+        rich *= 2  # each is asked for last-resort addresses only after all have declined
+        search.rich = Counter(rich)
         return rich if query.is_for_headroom else [*rich, *self._donors_by_hints(search)]
 
     def _rich_donors(self, query: SpaceQuery) -> list[Peer]:

@@ -212,7 +212,7 @@ def accept_contents(
     local: LocalState, message: Grant, donor: str, changes: Sequence[RingChange], now: float
 ) -> list[Step]:
     """
-    Accepts the allocations and cooldowns of a grant. A retransmitted grant changes nothing.
+    Accepts the allocations, cooldowns and quarantines of a grant. It is safe to repeat.
 
     Args:
         local: This daemon's state.
@@ -240,6 +240,8 @@ def accept_contents(
             overlap = cooling.range.meet(gained)
             if overlap is not None:
                 local.start_cooldown(cooling.ring, overlap, now)
+    for record in message.quarantined:
+        local.quarantine(record.ring, record.range, record.quarantined_at or 0)
     allocations = Persist(tuple(records), (), Durability.HOST) if records else None
     return [*_commit(rewrites, allocations), *reports]
 

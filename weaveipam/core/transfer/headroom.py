@@ -41,7 +41,8 @@ class Headroom:
         self._membership = membership
         self._local = local
         self._home_ranges = home_ranges
-        self._members = 1
+        self.members = 1
+        """The number of members at the last `follow_members`, including those that are down."""
         self._declined: dict[tuple[PoolSlice, str], set[Peer]] = {}
         """The members that have declined a request for headroom, by pool slice and its node selector."""
         self._forget_at = math.inf
@@ -50,8 +51,8 @@ class Headroom:
         """Recounts the members, and queues the pool slices whose even share may have grown for a refill."""
         owners, pools = self._local.rings.owners, self._local.pools
         # Unreachable members still own addresses, whereas new members own none yet.
-        before, self._members = self._members, max(1 + self._membership.alive_count, len(owners))
-        if self._members < before:
+        before, self.members = self.members, max(1 + self._membership.alive_count, len(owners))
+        if self.members < before:
             pools.review_all()
             self._declined = {key: peers & owners.keys() for key, peers in self._declined.items()}
         if self._forget_at <= now:
@@ -75,12 +76,12 @@ class Headroom:
         free, owned = pool_space.space.free_count - without, pool_space.owned - without
         if free >= local.settings.watermark_max or (free >= FREE_MIN and owned >= OWNED_MIN):
             return False
-        share = self._even_share(pool_slice)
+        share = self.even_share(pool_slice)
         if share < EVEN_SHARE_MIN or 2 * owned >= share:
             return False
         return (
             self.applies_to(pool_slice)
-            and (self._has_served(pool_slice) or self._is_default(pool_slice))
+            and (self._has_served(pool_slice) or self.is_default(pool_slice))
             and local.can_allocate(free + 1, pool_slice)
             and not self._home_ranges.of(pool_slice)
         )
@@ -103,7 +104,7 @@ class Headroom:
 
     def candidates(self, pool_slice: PoolSlice) -> dict[Peer, int]:
         """Returns the members that may own too much of a slice, each with the addresses that it owns."""
-        share, declined = self._even_share(pool_slice), self.declined(pool_slice)
+        share, declined = self.even_share(pool_slice), self.declined(pool_slice)
         has_selector = bool(self._local.pools[pool_slice.pool].node_selector)
         sizes = Counter[Peer]()
         for run in self.runs_in(pool_slice):
@@ -119,13 +120,14 @@ class Headroom:
         for addresses in self._local.pools.spaces[pool_slice].assignable:
             yield from self._local.rings[pool_slice.ring].within(addresses)
 
-    def _even_share(self, pool_slice: PoolSlice) -> float:
+    def even_share(self, pool_slice: PoolSlice) -> float:
+        """Returns the size of a slice divided by the number of members that use it."""
         size = self._local.pools.spaces[pool_slice].size
         if self._local.pools[pool_slice.pool].node_selector:
             return size / (1 + len(self.declined(pool_slice)))
-        return size / self._members
+        return size / self.members
 
-    def _is_default(self, pool_slice: PoolSlice) -> bool:
+    def is_default(self, pool_slice: PoolSlice) -> bool:
         """Returns whether a slice serves any pod on this node that does not specify a pool."""
         pool = self._local.pools[pool_slice.pool]
         if pool.network != DEFAULT_NETWORK or pool.is_opt_in or pool.namespace_selector or pool.pod_selector:

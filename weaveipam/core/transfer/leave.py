@@ -44,6 +44,7 @@ from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.requests.membership import LeaveProgress, PlannedTransfer
 from weaveipam.core.protocol.values import UNCONFIRMED, Endpoint, MemberState
 from weaveipam.core.protocol.wording import listed
+from weaveipam.core.state.boot import why_unconfirmed
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, with_advice
 from weaveipam.core.state.replicas import renamed_key
@@ -166,6 +167,8 @@ class Leaver:
         """Starts to leave, or responds with the reason why that is impossible. The request is idempotent."""
         if self.leaving:
             return [Reply(request_id, self.progress())]
+        if self._local.readiness.is_unconfirmed:
+            return [Reply(request_id, Refusal(Reason.NOT_READY, why_unconfirmed(self._local.me.name)))]
         if not self._local.readiness.serving:
             detail = f"the daemon is not ready: {self._local.readiness.reason}"
             return [Reply(request_id, Refusal(Reason.NOT_READY, detail))]
@@ -254,7 +257,7 @@ class Leaver:
             return ""
         if not self.leaving:
             return self._obstacle_to_start()
-        if not self._local.readiness.serving:
+        if not self._local.readiness.trusts_disk:
             return "is waiting for a member to respond after its start"
         return self._obstacle_to_finish() or "has transferred everything, and will exit shortly"
 
@@ -322,7 +325,7 @@ class Leaver:
 
     def advance(self, now: float) -> list[Step]:
         """Sends the grants that are possible now, and finishes the leave if nothing remains to be done."""
-        if not self.leaving or self.left or not self._local.readiness.serving:
+        if not self.leaving or self.left or not self._local.readiness.trusts_disk:
             return []
         steps: list[Step] = []
         capacity = GRANTS_MAX - len(self._donor.grants)

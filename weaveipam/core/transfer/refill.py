@@ -23,6 +23,7 @@ from weaveipam.core.state.home_ranges import HomeRanges
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView
 from weaveipam.core.state.pools import PoolSlice
+from weaveipam.core.transfer.boot_reserve import BootReserve
 from weaveipam.core.transfer.headroom import Headroom
 from weaveipam.core.transfer.leave import Leaver
 from weaveipam.core.transfer.space_query import SpaceQuery
@@ -65,6 +66,7 @@ class Refiller:
         self._home_ranges = home_ranges
         self._headroom = headroom
         self._leaver = leaver
+        self._boot_reserve = BootReserve(local, home_ranges, headroom)
         self._headroom_turns: dict[PoolSlice, float] = {}
         """For each slice that lacks headroom, the time from which this daemon gathers it."""
         self._wanted_ranges = False
@@ -98,13 +100,19 @@ class Refiller:
         return self._stagger_ends_at - window_s * self._rng.random()
 
     def take_slices(self, now: float) -> list[PoolSlice]:
-        """Removes and returns the slices that are queued for a refill check. Some may no longer exist."""
+        """
+        Removes and returns the slices that are queued for a refill check. Some may no longer exist.
+
+        It first completes their boot reserves from the addresses that this daemon has.
+        """
         pools = self._local.pools
         self._headroom.follow_members(now)
         if self._wanted_ranges != self._leaver.wants_ranges:
             self._wanted_ranges = self._leaver.wants_ranges
             pools.review_all()
         slices, pools.to_review = [*pools.to_review], {}
+        for pool_slice in slices if self._wanted_ranges else ():
+            self._boot_reserve.fill(pool_slice)
         return slices
 
     def queries(self, pool_slice: PoolSlice) -> list[SpaceQuery]:

@@ -259,13 +259,16 @@ class Searches:
     def _ask(self, search: Search, owner: Peer, now: float) -> list[Step]:
         """Asks an owner on behalf of the waiting clients. Returns no steps if the owner is unreachable."""
         query, size, need = search.query, self._donors.size(search), search.need
-        if query.is_for_headroom or owner in search.rich:
-            search.rich.discard(owner)
+        if query.is_for_headroom or search.rich[owner] > 0:
+            search.rich[owner] -= 1
             size, need = 1, Need.HEADROOM
         clients = self._waiting.of_query(query) if query.within else []
         durable = any(client.request.cluster_wide and client.request.durable for client in clients)
         pool, ring = query.pool_slice.pool, query.pool_slice.ring
-        request = SpaceRequest(0, pool, ring, query.within, size, need, durable=durable)
+        is_last_resort = need is Need.HEADROOM and search.rich[owner] <= 0
+        request = SpaceRequest(
+            0, pool, ring, query.within, size, need, durable=durable, is_last_resort=is_last_resort
+        )
         sent = self._requests.ask(self, query, owner, request, now, tries=1)
         if not sent:
             return []

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ring.address import Range, meeting, union
+from ring.address import Range, meeting, subtract, union
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.values import RingId
 from weaveipam.core.state.home_ranges import REQUESTED_MAX, only_host
@@ -56,7 +56,8 @@ class SharedRanges:
         if pool_slice.reserved or pool.per_node or only_host(pool.node_selector):
             return None
         size = sum(part.size for part in parts)
-        all_free = pool_space.space.free_ranges()
+        reserve = self._local.last_resort.of(self._local.pools, pool_slice).reserve
+        all_free = subtract(pool_space.space.free_ranges(), reserve)
         free = [overlap for part in parts for overlap in meeting(all_free, part)]
         excess = sum(part.size for part in free) - (size + 1) // 2
         if excess <= 0:

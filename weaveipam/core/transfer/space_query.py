@@ -56,8 +56,8 @@ class Search:
     that was already asked. A search for a client has two phases:
 
     1. It asks for free addresses, and repeats that round at most `FREE_ROUNDS_MAX` times.
-    2. It also asks for addresses in cooldown. If such a round finds nothing, and the ring has not changed in
-    the meantime, the search fails.
+    2. It also asks for last-resort addresses and those in cooldown. If such a round finds nothing, and the
+    ring has not changed in the meantime, the search fails.
 
     A refill fails after its first unsuccessful round. So does a search for specific addresses that their
     owner reports as in use.
@@ -68,8 +68,12 @@ class Search:
     """How urgently the addresses are needed. It also determines the phase of the search."""
     queue: list[Peer] = field(default_factory=list)
     """The owners that have yet to be asked in this round, in order."""
-    rich: set[Peer] = field(default_factory=set)
-    """The owners in `queue` that a refill asks for headroom, because one large grant saves routes."""
+    rich: Counter[Peer] = field(default_factory=Counter)
+    """
+    How many more times a refill asks each owner in `queue` for headroom, because a large grant saves routes.
+
+    The last of these requests also accepts last-resort addresses.
+    """
     tries: Counter[Peer] = field(default_factory=Counter)
     """How many times each owner has failed to respond in this round."""
     merge_count: int = -1

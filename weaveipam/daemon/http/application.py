@@ -30,7 +30,7 @@ from weaveipam.core.protocol.requests.allocation import GetAllocations
 from weaveipam.core.protocol.requests.conflicts import GetCheck, GetConflicts
 from weaveipam.core.protocol.requests.membership import GetDecisionProgress, GetLeaveProgress, Leave, Stay
 from weaveipam.core.protocol.requests.pools import ChangeNetwork, GetNetworks, GetPools, PoolList
-from weaveipam.core.protocol.requests.settings import GetKeyring, Join
+from weaveipam.core.protocol.requests.settings import ConfirmDisk, GetKeyring, Join
 from weaveipam.core.protocol.requests.status import GetMembers, GetRing, GetStatus, Status
 from weaveipam.core.protocol.values import RingId
 from weaveipam.daemon.check.findings import Findings
@@ -175,6 +175,7 @@ def _common_routes(ask: Ask, metrics: Metrics) -> list[web.RouteDef]:
             leave=_simple_handler(partial(ask, Leave())),
             cancel_leave=_simple_handler(partial(ask, Stay())),
             join=_simple_handler(partial(ask, Join())),
+            confirm_disk=_simple_handler(partial(ask, ConfirmDisk())),
             get_health=handlers.healthz,
             get_readiness=handlers.readyz,
             get_metrics=handlers.metrics,

@@ -202,6 +202,7 @@ def _status(status: Status) -> responses.Status:
         "conflicts": list(status.conflicts),
         "version": status.version,
         "sealed": status.sealed,
+        "disk_confirmed": status.disk_confirmed,
         "contested": status.contested,
         "foreign": status.foreign,
         "unadopted": status.unprotected,

@@ -462,6 +462,11 @@ _MEMBERSHIP = {
     "join": Operation(
         "POST /v1/join", responses.Status, "Rejoin the cluster after a leave on Kubernetes.", refusals=(409,)
     ),
+    "confirm_disk": Operation(
+        "POST /v1/confirm-disk",
+        responses.Status,
+        "Declare that the disk of a host that has booted is current. An outdated disk causes duplicate IPs.",
+    ),
 }
 _CONFIGURATION = {
     "get_configuration": Operation(

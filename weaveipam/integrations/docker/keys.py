@@ -7,10 +7,11 @@ from collections.abc import Iterable
 
 from weaveipam.client.results import Allocation
 from weaveipam.core.protocol.durable_default import DOCKER_KEY
-from weaveipam.core.protocol.requests.history import CONTAINER_LABEL, DOCKER_DYNAMIC, DOCKER_PREFIX, MAC_LABEL
+from weaveipam.core.protocol.keys import DOCKER
+from weaveipam.core.protocol.requests.history import CONTAINER_LABEL, DOCKER_DYNAMIC, MAC_LABEL
 from weaveipam.integrations.docker.engine import Endpoint
 
-PREFIX = DOCKER_PREFIX
+PREFIX = DOCKER
 UNKNOWN_MAC = "unknown"
 """The value of the `mac` label until dockerd lists the container with its MAC address."""
 

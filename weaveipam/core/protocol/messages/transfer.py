@@ -22,7 +22,7 @@ from typing import TypeAlias
 from ring.address import Range
 from ring.limits import Size
 from ring.ring import Run
-from weaveipam.core.protocol.records import Lent
+from weaveipam.core.protocol.records import LastResortRange, Lent
 from weaveipam.core.protocol.values import Allocation, CoolingRange, RingId, RingRuns, inside
 
 PIECES_MAX = 24
@@ -37,7 +37,7 @@ class Need(IntEnum):
     FREE = 1
     """A client is waiting. The donor grants any free address."""
     COOLING = 2
-    """A client is waiting, and no member has a free address. The donor also grants cooling addresses."""
+    """A client is waiting, and `FREE` has failed. The donor also grants last-resort and cooling addresses."""
     DRY_RUN = 3
     """The donor grants nothing, and reports in `PieceAvailability` what it would grant for `FREE`."""
     HEADROOM = 4
@@ -78,6 +78,8 @@ class SpaceRequest:
     """If the request is for a cluster-wide key, whether to make the key's existing allocation durable."""
     name: str = ""
     """The sticky name of `key`. If the range is only reserved for that name at the owner, it is granted."""
+    is_last_resort: bool = False
+    """For `HEADROOM`, whether all donors have declined, so that they may grant last-resort addresses."""
 
     def is_consistent(self) -> bool:
         """Returns whether the block is valid for the family, and a `key` comes with at most one range."""
@@ -107,6 +109,8 @@ class Grant:
     """The parts of the runs that were released recently, and must cool down."""
     lent: tuple[Lent, ...] = ()
     """The parts of the runs that keys use at other members. The receiver protects them."""
+    quarantined: tuple[LastResortRange, ...] = ()
+    """The parts of the runs that an outdated disk may still allocate. The receiver uses them last."""
 
     def is_consistent(self) -> bool:
         """Returns whether the runs fit the ring's address family."""

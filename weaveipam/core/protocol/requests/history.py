@@ -12,7 +12,7 @@ from typing import Annotated, NamedTuple
 
 from ring.address import Family
 from ring.limits import Address, Between
-from weaveipam.core.protocol.keys import user_of
+from weaveipam.core.protocol.keys import DOCKER, user_of
 from weaveipam.core.protocol.values import GUEST_LABEL, LABELS_MAX, UNCONFIRMED, Allocation, Endpoint
 
 ENDED_MAX = 100
@@ -23,9 +23,7 @@ CONTAINER_LABEL = "container"
 """The allocation label that contains a Docker container's name."""
 MAC_LABEL = "mac"
 """The allocation label that contains a Docker container's MAC address."""
-DOCKER_PREFIX = "docker/"
-"""The key prefix for Docker containers."""
-DOCKER_DYNAMIC = f"{DOCKER_PREFIX}auto"
+DOCKER_DYNAMIC = f"{DOCKER}auto"
 """The key prefix for containers without a static IP. The Docker driver searches the history for it."""
 ANY_NAMESPACE = "*/"
 """The prefix with which `GetHistory.user` matches a pod, Service or claim in all namespaces."""
@@ -142,7 +140,7 @@ def labels_after_repeat(
     containers are an exception, because their name and MAC address are known only after they have started.
     The other exception is `GUEST_LABEL`, which a pod's allocation gets when the pod is deleted.
     """
-    is_container = allocation.key.startswith(DOCKER_PREFIX) and MAC_LABEL in dict(allocation.labels)
+    is_container = allocation.key.startswith(DOCKER) and MAC_LABEL in dict(allocation.labels)
     if is_container and {CONTAINER_LABEL, MAC_LABEL} <= dict(requested).keys():
         return tuple(sorted(requested))
     labels = tuple(label for label in allocation.labels if label != UNCONFIRMED)

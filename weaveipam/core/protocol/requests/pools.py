@@ -83,6 +83,10 @@ class PoolUse:
     """The nodes' blocks, sorted by family and address. Empty if the pool is not divided among the nodes."""
     spare: int = 0
     """The part of `owned` that is free but unavailable here: gateways, and addresses outside any block."""
+    boot_reserve: int = 0
+    """The part of `free` that is in the boot reserve, and that only containers normally get."""
+    quarantined: int = 0
+    """The part of `free` that is in quarantine, and that clients get last."""
 
     @property
     def free(self) -> int:

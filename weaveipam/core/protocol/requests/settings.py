@@ -106,6 +106,14 @@ class Join:
     """Rejoins the cluster after a leave. It has no effect if the daemon is a member."""
 
 
+@dataclass(frozen=True, slots=True)
+class ConfirmDisk:
+    """Declares, in place of another member, that the disk is current. That lasts until the next boot."""
+
+    by: str = "an operator"
+    """Who has confirmed the disk, for the log."""
+
+
 Setting: TypeAlias = (
     SetKeyring
     | SetJoin
@@ -117,6 +125,7 @@ Setting: TypeAlias = (
     | SetCordoned
     | SetProfile
     | Join
+    | ConfirmDisk
 )
 """The requests that change a setting."""
 

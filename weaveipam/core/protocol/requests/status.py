@@ -80,6 +80,8 @@ class Status:
     """The number of addresses that two keys use at the same time."""
     closed: tuple[Peer, ...] = ()
     """The identities whose removal is decided, but that still own addresses, sorted."""
+    disk_confirmed: bool = True
+    """The opposite of `Readiness.may_be_outdated`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""The `weaveipam restored` command, which makes a data directory from a snapshot or backup safe to use."""
+"""The commands `restored` and `confirm-disk`, which tell a daemon whether its disk is outdated or current."""
 
 from __future__ import annotations
 
@@ -9,8 +9,10 @@ from pathlib import Path
 
 import click
 
-from weaveipam.cli.common import Failure, common, failing_on, load_or_fail, socket_flag
+from weaveipam.cli.common import Failure, ask, common, failing_on, load_or_fail, socket_flag
 from weaveipam.cli.flags import config_option, setting_option
+from weaveipam.cli.health import show_status
+from weaveipam.client import api
 from weaveipam.config.config import load
 from weaveipam.daemon.storage.lock import DaemonLock
 from weaveipam.daemon.storage.restored import RESTORED_NAME
@@ -47,3 +49,19 @@ def restored(*, config: Path | None, data_dir: str | None) -> None:
             (directory / RESTORED_NAME).touch()
             files.sync(directory)
     print(f"{directory} is marked as restored. The daemon takes a new identity when it starts.")
+
+
+@common("weaveipam confirm-disk")
+@click.command()
+def confirm_disk() -> None:
+    """
+    Confirm the disk of a host that has booted without its peers.
+
+    After a boot, a daemon gives new addresses only to containers, from its boot reserve, until another member
+    has confirmed that its disk is current. This command confirms the disk in that member's place. It has no
+    effect if the disk is already confirmed.
+
+    Warning: if the disk was restored from a snapshot, or the node was removed while it was down, the daemon
+    then allocates duplicate IPs. In those cases, reconnect the host, or see weaveipam restored --help.
+    """
+    show_status(ask(api.CONFIRM_DISK))

@@ -1,0 +1,360 @@
+"""A host that boots without its peers starts containers, but gives out no address that is in use."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from ring.address import Family, Range
+from support.cluster import Cluster, pool
+from weaveipam.core.protocol import codec
+from weaveipam.core.protocol.records import ConfirmedBoot, LastResortRange, RecordKey
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release, Want
+from weaveipam.core.protocol.requests.conflicts import GetCheck
+from weaveipam.core.protocol.requests.membership import Leave, RemovePeers
+from weaveipam.core.protocol.requests.settings import ConfirmDisk, SetCordoned
+from weaveipam.core.protocol.values import Pool
+
+pytestmark = [pytest.mark.slow, pytest.mark.computes]
+
+PODS = pool("pods", "10.0.0.0/22")
+ALONE_S = 3.0
+"""Seconds after which a daemon that has started serves without its peers."""
+
+
+def formed(names: str = "abc", *pools: Pool) -> Cluster:
+    """A cluster whose daemons know their boots."""
+    it = Cluster()
+    it.has_boot_ids = True
+    it.form(names, *(pools or [PODS]))
+    it.run(3)
+    return it
+
+
+def pod(key: str, **fields: Any) -> Allocate:
+    """The request of a container."""
+    return replace(Allocate(f"cni/pods/{key}/eth0", boot="boot"), **fields)
+
+
+def addresses(it: Cluster, at: str, requests: Iterable[Allocate]) -> set[int]:
+    """Sends the requests, all of which must succeed, and returns their addresses."""
+    return {it.allocate(at, each.key, each).addresses[0].range.start for each in requests}
+
+
+def pods(it: Cluster, at: str, count: int, prefix: str = "") -> set[int]:
+    """Starts containers, and returns their addresses."""
+    return addresses(it, at, (pod(f"{prefix}{at}{number}") for number in range(count)))
+
+
+def machines(it: Cluster, at: str, count: int) -> set[int]:
+    """Makes durable allocations, and returns their addresses."""
+    return addresses(it, at, (Allocate(f"vm-{at}{number}", durable=True) for number in range(count)))
+
+
+def stored(it: Cluster, at: str, *, quarantined: bool = False) -> set[int]:
+    """The boot reserve, or the quarantined addresses, on a host's disk."""
+    records = map(codec.decode_record, it.hosts[at].disk.values())
+    return {
+        address
+        for record in records
+        if isinstance(record, LastResortRange) and (record.quarantined_at is not None) == quarantined
+        for address in range(record.range.start, record.range.stop)
+    }
+
+
+def boot_alone(it: Cluster, name: str, disk: dict[RecordKey, bytes] | None = None) -> None:
+    """Boots a host in a network partition, with its own disk or with a snapshot."""
+    it.lose_power(name)
+    if disk is not None:
+        it.hosts[name].disk, it.hosts[name].synced = dict(disk), dict(disk)
+    it.cut = {name}
+    it.start(name)
+    it.run(ALONE_S)
+
+
+def remove(it: Cluster, name: str, at: str, **fields: Any) -> None:
+    """Powers a host off, removes its daemon, and waits for the cooldown of its addresses."""
+    it.lose_power(name)
+    for _ in range(20):
+        it.run(1)
+        if it.answer(at, replace(RemovePeers((name,)), **fields)).removed:
+            it.run(6)
+            return
+    pytest.fail(f"{name} was not removed")
+
+
+def is_waiting(it: Cluster, at: str, request: Allocate) -> bool:
+    """Whether a request is rejected after its wait, with the command that confirms the disk."""
+    response = it.answer(at, replace(request, wait_s=0.5))
+    return (
+        isinstance(response, Refusal)
+        and response.reason is Reason.NOT_READY
+        and f"`weaveipam confirm-disk` on {at}" in response.detail
+    )
+
+
+def test_a_late_joiner_starts_110_containers_after_a_boot() -> None:
+    """With 256 addresses per node, a node replaces all its containers, even though their addresses cool."""
+    it = formed()
+    it.add("d", join="a")
+    it.run(8)
+    before = pods(it, "d", 110, "old")
+    it.run(1)
+
+    boot_alone(it, "d")
+    for number in range(110):
+        it.answer("d", Release(pod(f"oldd{number}").key))
+
+    assert len(pods(it, "d", 110)) == len(before) == 110
+
+
+def test_docker_and_the_node_itself_use_the_reserve() -> None:
+    """These clients send no boot ID, but end with the boot too."""
+    it = formed()
+    boot_alone(it, "a")
+
+    requests = [Allocate("docker/auto/0a1b2c3d", packed=False), Allocate("routes/a/ipv4", durable=True)]
+    assert addresses(it, "a", requests) < stored(it, "a")
+
+
+def test_keys_and_names_on_the_disk_keep_their_addresses() -> None:
+    """An unconfirmed daemon repeats its durable allocations, and gives a sticky name to its next pod."""
+    it = formed()
+    durable, sticky = machines(it, "a", 1), addresses(it, "a", [pod("one", name="db", sticky=True)])
+    it.answer("a", Release(pod("one").key))
+    it.run(1)
+
+    boot_alone(it, "a")
+
+    assert machines(it, "a", 1) == durable
+    assert addresses(it, "a", [pod("two", name="db", sticky=True)]) == sticky
+
+
+def test_only_containers_are_released_until_the_disk_is_confirmed() -> None:
+    """A release must not succeed if an heir or an elector may still have the key."""
+    it = formed()
+    machines(it, "a", 1)
+    boot_alone(it, "a")
+    pods(it, "a", 1)
+
+    for key in ("vm-a0", "allocated-after-a-snapshot"):
+        assert "confirm-disk" in it.answer("a", Release(key)).detail
+    assert it.answer("a", Release(pod("a0").key)).allocations
+
+
+def test_a_snapshot_gives_out_nothing_that_was_allocated_since() -> None:
+    """Neither machines on the host nor a peer that borrows almost the whole pool get its boot reserve."""
+    it = formed()
+    snapshot = dict(it.hosts["a"].disk)
+    live = machines(it, "a", 20) | pods(it, "b", 740)
+
+    boot_alone(it, "a", snapshot)
+
+    assert not live & pods(it, "a", 128)
+    assert is_waiting(it, "a", pod("one-too-many"))
+
+
+def test_a_removed_node_gives_out_nothing_that_its_heirs_use() -> None:
+    """An heir borrows from the other members before it uses an inherited address."""
+    it = formed()
+    remove(it, "a", "b")
+    live = pods(it, "b", 500) | machines(it, "c", 20)
+
+    boot_alone(it, "a")
+
+    assert not live & pods(it, "a", 110)
+
+
+def test_the_quarantine_survives_a_restart_of_the_heirs() -> None:
+    """Heirs that restart still use inherited addresses last."""
+    it = formed()
+    reserve = stored(it, "a")
+    remove(it, "a", "b")
+    for name in "bc":
+        it.crash(name)
+        it.start(name)
+    it.run(7)
+
+    assert not reserve & (pods(it, "b", 300) | pods(it, "c", 300))
+
+
+@pytest.mark.parametrize("request_", [Leave(), SetCordoned(cordoned=True)], ids=["leave", "drain"])
+def test_a_reserve_that_is_handed_over_is_quarantined(request_: Leave | SetCordoned) -> None:
+    """A snapshot from before a leave or a drain is as safe as the disk of a removed node."""
+    it = formed()
+    snapshot, reserve = dict(it.hosts["a"].disk), stored(it, "a")
+    it.ask("a", request_, 10)
+    assert stored(it, "b", quarantined=True) | stored(it, "c", quarantined=True) == reserve
+    live = pods(it, "b", 700)
+
+    boot_alone(it, "a", snapshot)
+
+    assert not live & pods(it, "a", 110)
+
+
+def test_a_cordoned_node_that_may_stay_keeps_its_reserve() -> None:
+    """A node that is drained for a reboot can start its containers afterwards."""
+    it = formed()
+    reserve = stored(it, "a")
+    it.ask("a", SetCordoned(cordoned=True, may_stay=True), 10)
+
+    assert stored(it, "a") == reserve
+    assert it.status("a").pools[0].owned == len(reserve)
+
+
+@pytest.mark.parametrize(
+    "request_",
+    [
+        Allocate("vm", durable=True),
+        Allocate("lease", ttl_s=60),
+        pod("durable", durable=True),
+        pod(
+            "static",
+            wants=(
+                Want(
+                    Family.V4, within=(Range(PODS.ranges[0].range.start + 5, PODS.ranges[0].range.start + 6),)
+                ),
+            ),
+        ),
+        pod("small", wants=(Want(pools=("small",)),)),
+    ],
+    ids=lambda request: request.key,
+)
+def test_other_requests_wait_for_the_operator(request_: Allocate) -> None:
+    """A request that the boot reserve cannot serve waits, and succeeds as soon as the disk is confirmed."""
+    it = formed("abc", PODS, pool("small", "10.1.0.0/26"))
+    boot_alone(it, "a")
+    assert is_waiting(it, "a", request_)
+    assert "disk-unconfirmed" in [problem.kind for problem in it.answer("a", GetCheck()).problems]
+
+    waiting = it.ask("a", request_, 0.1)
+    assert it.answer("a", ConfirmDisk()).disk_confirmed
+
+    assert isinstance(it.responses[waiting], Allocated)
+    assert "disk-unconfirmed" not in [problem.kind for problem in it.answer("a", GetCheck()).problems]
+
+
+def test_a_member_confirms_the_disk_when_the_partition_heals() -> None:
+    """A waiting request is served once the daemon has reached its peers."""
+    it = formed()
+    boot_alone(it, "a")
+    waiting = it.ask("a", Allocate("vm", durable=True), 1)
+
+    it.cut = set()
+    it.run(6)
+
+    assert isinstance(it.responses[waiting], Allocated)
+    assert "disk-confirmed" in it.events("a")
+
+
+def test_a_member_exposes_a_snapshot_when_the_partition_heals() -> None:
+    """The daemon takes a new identity instead, and its containers keep their addresses."""
+    it = formed()
+    snapshot = dict(it.hosts["a"].disk)
+    machines(it, "a", 1)
+    it.run(1)
+    boot_alone(it, "a", snapshot)
+    started = pods(it, "a", 3)
+
+    it.cut = set()
+    it.run(8)
+
+    assert "next-life" in it.events("a")
+    assert "disk-confirmed" not in it.events("a")
+    assert pods(it, "a", 3) == started
+
+
+def test_peers_that_have_all_booted_confirm_each_other() -> None:
+    """Two of three hosts suffice after a power failure, even if the first has already served alone."""
+    it = formed()
+    for name in "abc":
+        it.lose_power(name)
+    it.start("a")
+    it.run(ALONE_S)
+    it.start("b")
+    it.run(12)
+
+    assert it.status("a").disk_confirmed
+    assert it.status("b").disk_confirmed
+
+
+def test_a_restart_neither_needs_nor_gives_a_confirmation() -> None:
+    """Only a boot makes a daemon distrust its disk, and only a confirmation ends that."""
+    it = formed()
+    it.cut = {"a"}
+    it.crash("a")
+    it.start("a")
+    it.run(ALONE_S)
+    assert machines(it, "a", 1)
+
+    boot_alone(it, "a")
+    it.crash("a")
+    it.start("a")
+    it.run(ALONE_S)
+    assert is_waiting(it, "a", Allocate("other", durable=True))
+
+
+def test_a_single_node_trusts_its_disk() -> None:
+    """A cluster of one has no reserve, and needs no confirmation."""
+    it = formed("a")
+    boot_alone(it, "a")
+
+    assert machines(it, "a", 1) == {PODS.ranges[0].range.start}
+    assert not stored(it, "a")
+
+
+def test_removing_the_only_peer_confirms_the_disk() -> None:
+    """The survivor of two nodes serves all clients again once the other is removed."""
+    it = formed("ab")
+    it.lose_power("b")
+    boot_alone(it, "a")
+    assert is_waiting(it, "a", Allocate("vm", durable=True))
+
+    remove(it, "b", "a", survivors=("a",))
+
+    assert machines(it, "a", 1)
+
+
+def test_a_store_of_the_previous_release_gets_a_reserve() -> None:
+    """The first start after an upgrade serves as before, and builds the reserve around the containers."""
+    it = Cluster()
+    it.form("abc", PODS)
+    it.run(3)
+    running = pods(it, "b", 20)
+    it.has_boot_ids = True
+
+    it.crash("b")
+    it.start("b")
+    it.run(1)
+
+    assert running < stored(it, "b")
+    assert ConfirmedBoot("1").record_key in it.hosts["b"].disk
+
+
+def test_the_whole_pool_can_be_used() -> None:
+    """Machines get the reserves and the quarantined addresses last, and `exhausted` means none is left."""
+    it = formed("abc", pool("pods", "10.0.0.0/24"))
+    remove(it, "c", "a")
+    last = stored(it, "a", quarantined=True) | stored(it, "b", quarantined=True)
+    last |= stored(it, "a") | stored(it, "b")
+
+    assert not last & machines(it, "a", 256 - len(last))
+    assert len(machines(it, "a", 256)) == 256
+    assert it.answer("a", Allocate("one-too-many")).reason is Reason.EXHAUSTED
+
+
+def test_a_static_address_is_taken_out_of_the_reserve() -> None:
+    """An explicit request gets a reserve address from any daemon, which leaves the rest in place."""
+    it = formed()
+    reserve = stored(it, "a")
+    first, second = sorted(reserve)[:2]
+
+    for at, address in (("a", first), ("b", second)):
+        want = Want(Family.V4, within=(Range(address, address + 1),))
+        assert addresses(it, at, [Allocate(f"static-{at}", wants=(want,), durable=True)]) == {address}
+
+    assert stored(it, "a") == reserve - {first, second}

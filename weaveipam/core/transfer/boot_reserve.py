@@ -1,0 +1,102 @@
+"""
+Chooses the addresses of a daemon's boot reserve (see `state/last_resort.py`).
+
+Every older copy of the disk relies on the reserve that it lists, so the reserve never moves. It only grows,
+from addresses that the daemon owns already. It consists of the addresses that containers get first, so that
+it costs no routes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from ring.address import Range, blocks, meeting, subtract, union
+from weaveipam.core.protocol.keys import DOCKER
+from weaveipam.core.protocol.records import LastResortRange
+from weaveipam.core.state.home_ranges import HomeRanges
+from weaveipam.core.state.last_resort import RESERVE_MAX, may_have_reserve
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.pools import PoolSlice
+from weaveipam.core.transfer.headroom import EVEN_SHARE_MIN, Headroom
+
+SHARE_MAX = 2 / 3
+"""The largest part of an even share that a reserve may take, so that other clients seldom need it."""
+TOLERANCE = 1 / 8
+"""The part of a reserve that may be missing, so that a gateway does not extend it into the next CIDR."""
+
+
+class BootReserve:
+    """Fills this daemon's boot reserve in each pool that serves its containers."""
+
+    def __init__(self, local: LocalState, home_ranges: HomeRanges, headroom: Headroom) -> None:
+        self._local = local
+        self._home_ranges = home_ranges
+        self._headroom = headroom
+
+    def fill(self, pool_slice: PoolSlice) -> None:
+        """Adds unused addresses, and those of containers, to the reserve of a slice until it is complete."""
+        missing, tolerated = self._shortfall(pool_slice)
+        if missing <= tolerated:
+            return
+        local, pool_space = self._local, self._local.pools.spaces[pool_slice]
+        last_resort, containers = local.last_resort.of(local.pools, pool_slice), self._containers(pool_slice)
+        if not (containers or last_resort.reserve or self._headroom.is_default(pool_slice)):
+            return
+        unused = (*pool_space.space.free_ranges(), *pool_space.space.cooling_ranges())
+        eligible = subtract((*unused, *containers), last_resort.both)
+        if pool_space.is_tight and sum(addresses.size for addresses in eligible) < 2 * missing:
+            return  # other clients would only take the addresses back
+        for block, from_top in self._in_order(pool_slice, eligible, is_unused=not containers):
+            size = min(block.size, missing)
+            start = block.stop - size if from_top else block.start
+            local.last_resort.add(LastResortRange(pool_slice.ring, Range(start, start + size)))
+            missing -= size
+            if missing <= tolerated:
+                return
+
+    def _shortfall(self, pool_slice: PoolSlice) -> tuple[int, int]:
+        """Returns how many addresses the reserve of a slice lacks, and how many it may lack."""
+        local = self._local
+        if not local.settings.boot or pool_slice not in local.pools.spaces or self._headroom.members == 1:
+            return 0, 0
+        if not (local.readiness.trusts_disk and may_have_reserve(local.pools, pool_slice)):
+            return 0, 0
+        share = self._headroom.even_share(pool_slice)
+        if share < EVEN_SHARE_MIN:
+            return 0, 0
+        size = min(RESERVE_MAX, 1 << int(share * SHARE_MAX).bit_length() - 1)
+        reserve = local.last_resort.of(local.pools, pool_slice).reserve
+        present = sum(part.size for span in self._spans(pool_slice) for part in meeting(reserve, span))
+        return size - present, int(size * TOLERANCE)
+
+    def _spans(self, pool_slice: PoolSlice) -> Sequence[Range]:
+        """Returns the ranges from which this node's containers get addresses, in the order of their use."""
+        return self._home_ranges.of(pool_slice) or self._local.pools.spaces[pool_slice].preferred()
+
+    def _in_order(
+        self, pool_slice: PoolSlice, eligible: Sequence[Range], *, is_unused: bool
+    ) -> Iterator[tuple[Range, bool]]:
+        """Yields the eligible CIDR blocks, the best first, each with whether to take it from the top."""
+        ring = self._local.rings[pool_slice.ring]
+        for span in self._spans(pool_slice):
+            parts = [block for addresses in meeting(eligible, span) for block in blocks(addresses)]
+            # In its share of a new pool, a daemon leaves the lowest addresses to whichever clients come.
+            run = ring.at(span.start)
+            from_top = is_unused and run is not None and run.token.epoch == 0
+            yield from ((block, from_top) for block in sorted(parts, reverse=from_top))
+
+    def _containers(self, pool_slice: PoolSlice) -> tuple[Range, ...]:
+        """Returns the addresses that this daemon owns in a slice, and that host-bound clients use."""
+        local, ring = self._local, pool_slice.ring
+        if not local.pools.spaces[pool_slice].used:
+            return ()
+        pods = filter(None, (local.allocations.get(*key) for key in local.allocations.boots))
+        return union(
+            part
+            for allocation in (*pods, *local.allocations.starting_with(ring.network, DOCKER))
+            if not (allocation.durable or allocation.name)
+            for other_ring, addresses in allocation.ranges
+            if other_ring == ring
+            for piece in local.pools.spaces[pool_slice].assignable_within(addresses)
+            for part in local.usable_parts(ring, piece)
+        )

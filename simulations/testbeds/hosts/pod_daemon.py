@@ -14,6 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import Self
 
+from cni.traces import BOOT_ID
 from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.processes import WEAVEIPAM, Daemon, DaemonPlan, Process, clean_environ
@@ -41,6 +42,8 @@ class PodPlan(DaemonPlan):
     """The container runtime's /var/lib. If it is set, the pod also sees the namespaces in /run/netns."""
     sources: Path | None = None
     """The sources of an earlier release to run instead of this one."""
+    boot: Path | None = None
+    """A file with the boot ID that the pod sees instead of the kernel's."""
 
     @classmethod
     def of(cls, plan: DaemonPlan, account: Path, port: int) -> Self:
@@ -64,6 +67,8 @@ class PodPlan(DaemonPlan):
             f"mkdir -p {ACCOUNT}",
             f"cp {shlex.quote(str(self.account.absolute()))}/* {ACCOUNT}",
         ]
+        if self.boot:
+            commands.append(f"mount --bind {shlex.quote(str(self.boot))} {BOOT_ID}")
         if self.var_lib:
             commands += [
                 "mkdir /run/netns",

@@ -20,6 +20,7 @@ from weaveipam.daemon.check.cluster import (
 from weaveipam.daemon.kubernetes.bgp.advertiser import Advertiser
 from weaveipam.daemon.kubernetes.bootstrap import Bootstrap
 from weaveipam.daemon.kubernetes.check.checker import Checker
+from weaveipam.daemon.kubernetes.disk_witness import confirm_disk
 from weaveipam.daemon.kubernetes.ledger_writer import LedgerWriter
 from weaveipam.daemon.kubernetes.node_address import addresses_in_pools
 from weaveipam.daemon.kubernetes.node_events import report_wait_reason
@@ -142,6 +143,7 @@ async def start_kubernetes(
         "registration": Registration(client, ask, stored_node_uid(config.data_dir)).run,
         "Node watch": node.run,
         "Service ledger": ledger.run,
+        "disk confirmation": partial(confirm_disk, client, ask, report),
         "Node events": partial(report_wait_reason, client, config.name, ask),
     }
 

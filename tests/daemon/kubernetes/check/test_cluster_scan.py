@@ -39,7 +39,7 @@ from weaveipam.daemon.keyring import COPY_NAME, KeyringFile, new_key
 from weaveipam.daemon.kubernetes.check import controller, enforcement, nodes, sandboxes, scale_down, services
 from weaveipam.daemon.kubernetes.check.checker import Checker
 from weaveipam.daemon.kubernetes.check.cluster_scan import UNCHECKED, Members, scan_cluster
-from weaveipam.daemon.kubernetes.check.controller import NAME, ControllerState
+from weaveipam.daemon.kubernetes.check.controller import NAME, ControllerState, leads_elsewhere
 from weaveipam.daemon.kubernetes.check.nodes import INSPECTED_MAX, NO_POD_S, get_node, read_restarting
 from weaveipam.daemon.kubernetes.check.pods import REPLACEMENT_S
 from weaveipam.daemon.kubernetes.services.outages import AnnouncementState, OutageTimer
@@ -169,6 +169,21 @@ async def test_a_wrong_clock_is_no_problem(site: Site) -> None:
     await site.lease(LONG_AGO)
     async with in_background(renew()):
         assert [] == await site.scan_cluster()
+
+
+async def test_a_leader_on_another_host_is_seen_by_its_renewals(site: Site) -> None:
+    """A daemon that has booted alone learns whether the rest of its cluster is running."""
+
+    async def renew() -> None:
+        while True:
+            await site.lease(holder="node-1_4f2a")
+            await asyncio.sleep(0.1)
+
+    await site.lease(holder="node-1_4f2a")
+    assert not await leads_elsewhere(site.daemon, "node-2")
+    async with in_background(renew()):
+        assert await leads_elsewhere(site.daemon, "node-2")
+        assert not await leads_elsewhere(site.daemon, "node-1")
 
 
 async def test_a_cluster_may_have_no_controller(site: Site) -> None:

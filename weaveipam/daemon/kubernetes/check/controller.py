@@ -90,6 +90,13 @@ async def explain(client: Client, deployment: Object, lease: Object | None) -> C
     return ControllerState(cure=cure, why=f"its pod runs, but there is no Lease {NAME}")
 
 
+async def leads_elsewhere(client: Client, host: str) -> bool:
+    """Returns whether a controller on another host than `host` renews the Lease. It can take `RENEWAL_S`."""
+    lease = await _read_lease(client)
+    holder = (lease or {}).get("holderIdentity")
+    return bool(holder) and not str(holder).startswith(f"{host}_") and await _wait_for_renewal(client, lease)
+
+
 async def _read_lease(client: Client) -> Object | None:
     """Returns the `spec` of the controller's Lease, or None if there is no Lease."""
     lease = await get_or_none(client, LEASES, NAME, client.access.namespace)

@@ -17,7 +17,7 @@ from ring.address import Family
 from weaveipam.client import responses
 from weaveipam.client.documents import MEMBERS_WAIT_S
 from weaveipam.client.names import name_address_of
-from weaveipam.client.silent_members import advice_for
+from weaveipam.client.silent_members import advice_for, names_of
 from weaveipam.core.protocol.keys import IDLE_NAME_PREFIX, LOCAL_PREFIXES, cluster_name
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal
@@ -194,6 +194,8 @@ def _holders(replies: MemberResponses, release: Release) -> tuple[str, ...]:
 
 
 def _why_unreleased(release: Release, unanswered: list[responses.SilentMember]) -> Refusal:
-    reasons = "; ".join(f"{member['name']}: {member['why'].rstrip('.')}" for member in unanswered)
-    detail = f"key {release.key} may still be allocated on another daemon ({reasons}). Try again later"
-    return Refusal(Reason.NOT_READY, f"{detail}, or {advice_for(unanswered)}")
+    detail = (
+        f"no response from {names_of(unanswered)}, so key {release.key} may still be allocated. "
+        f"Try again later, or {advice_for(unanswered)}"
+    )
+    return Refusal(Reason.NOT_READY, detail)

@@ -66,7 +66,9 @@ class _Pods:
         """Starts a pod on a random node, and schedules the next pod."""
         (machine,) = self.rng.choices([*self.world.machines.values()], self.weights)
         key = f"pod-{next(self.numbers)}"
-        machine.ask(next(self.numbers), Allocate(key), partial(self._on_response, machine, key))
+        machine.ask(
+            next(self.numbers), Allocate(key, boot=machine.boot), partial(self._on_response, machine, key)
+        )
         self.world.timeline.after(self.rng.expovariate(self.starts_per_s), self.start)
 
     def _on_response(self, machine: Machine, key: str, result: RequestResult | None) -> None:

@@ -60,7 +60,7 @@ class Clients:
             else:
                 self.waited_s.append(self.world.now - began)
 
-        self.machine.ask(number, Allocate(f"pod-{number}"), on_response)
+        self.machine.ask(number, Allocate(f"pod-{number}", boot=self.machine.boot), on_response)
 
     @property
     def waiting_share(self) -> float:

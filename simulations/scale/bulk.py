@@ -105,7 +105,7 @@ def mass_join(fleet: Fleet, _rng: Random, seconds: float) -> Readings:
 
     for number, host in enumerate(new_hosts, start=1):
         host.start()
-        host.ask(number, Allocate("pod"), on_response)
+        host.ask(number, Allocate("pod", boot=host.boot), on_response)
     fleet.run_until(lambda: len(served_s) + len(refused) == len(new_hosts), SERVED_WITHIN_S)
     join_traffic, ring_size, grants = (
         fleet.network.total.since(before),

@@ -26,6 +26,8 @@ from weaveipam.core.protocol.requests.settings import SetCordoned
 
 SEEDS = 3
 """The number of nodes that form the cluster."""
+BOOT = "first"
+"""The boot ID in requests, which marks them as those of pods. These hosts never reboot."""
 COOLDOWN_S = 5.0
 PROBE_INTERVAL_S = 4.0
 ROLLBACK_COUNTER_S = 600.0
@@ -68,7 +70,7 @@ class ElasticCluster:
 
     def start_pod(self, node: str, pod: str) -> None:
         """Requests an address for a pod, without waiting for the response."""
-        self._allocate(node, Allocate(pod), lambda: None)
+        self._allocate(node, Allocate(pod, boot=BOOT), lambda: None)
 
     def stop_pod(self, node: str, pod: str) -> None:
         """Releases the address of a pod, without waiting for the response."""
@@ -78,7 +80,8 @@ class ElasticCluster:
         """Starts up to 16 pods that exit as soon as they have an address. They share a request, for speed."""
         if jobs:
             key = f"jobs-{next(self._job_numbers)}"
-            self._allocate(node, Allocate(key, wants=(Want(),) * jobs), partial(self.stop_pod, node, key))
+            request = Allocate(key, wants=(Want(),) * jobs, boot=BOOT)
+            self._allocate(node, request, partial(self.stop_pod, node, key))
 
     def _allocate(self, node: str, request: Allocate, on_allocated: Callable[[], None]) -> None:
         def on_result(result: RequestResult | None) -> None:

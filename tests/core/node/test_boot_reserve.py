@@ -347,6 +347,24 @@ def test_the_whole_pool_can_be_used() -> None:
     assert it.answer("a", Allocate("one-too-many")).reason is Reason.EXHAUSTED
 
 
+@pytest.mark.parametrize("others", [0, 200], ids=["ordinary", "last-resort"])
+def test_a_new_node_gets_its_headroom_from_a_quarantine_last(others: int) -> None:
+    """Heirs grant the addresses of a removed node only if machines have used up their other blocks."""
+    it = formed()
+    reserve = stored(it, "a")
+    remove(it, "a", "b")
+    quarantined = stored(it, "b", quarantined=True) | stored(it, "c", quarantined=True)
+    for name in "bc":
+        machines(it, name, others)
+
+    it.add("d", join="b")
+    it.run(8)
+
+    assert len(stored(it, "d")) >= 110
+    assert reserve <= quarantined
+    assert bool(stored(it, "d") & quarantined) == bool(others)
+
+
 def test_a_static_address_is_taken_out_of_the_reserve() -> None:
     """An explicit request gets a reserve address from any daemon, which leaves the rest in place."""
     it = formed()

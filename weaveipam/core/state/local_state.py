@@ -414,7 +414,7 @@ class LocalState:
 
     def quarantine(self, ring: RingId, addresses: Range, since: int) -> None:
         """Quarantines the part of a range that can be in a boot reserve. `since` is a decision number."""
-        for pool_slice, piece in self.pools.areas_in(ring, addresses):
+        for pool_slice, piece in self.pools.areas_in(ring, addresses) if self.settings.boot else ():
             if may_have_reserve(self.pools, pool_slice):
                 reserve = self.last_resort.of(self.pools, pool_slice).reserve
                 for part in subtract(self._received(ring, piece), reserve):

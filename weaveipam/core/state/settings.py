@@ -126,7 +126,12 @@ class AllocationSettings:
     The Unix time at which the monotonic clock was 0, or None if unknown. Used only to timestamp idle names.
     """
     boot: str = ""
-    """A value that changes whenever the host boots. If it is empty, the daemon always trusts its disk."""
+    """
+    A value that changes whenever the host boots.
+
+    If it is empty, because the kernel provides none, the daemon trusts its disk and has no boot reserve or
+    quarantine.
+    """
     pending_max: int = 1024
     """The most requests that may be waiting. Further ones are rejected as overloaded."""
     names_max: int = 100_000

@@ -22,7 +22,7 @@ from weaveipam.core.transfer.headroom import EVEN_SHARE_MIN, Headroom
 SHARE_MAX = 2 / 3
 """The largest part of an even share that a reserve may take, so that other clients seldom need it."""
 TOLERANCE = 1 / 8
-"""The part of a reserve that may be missing, so that a gateway does not extend it into the next CIDR."""
+"""The part of a reserve that may be missing, so that a gateway or a small quarantine adds no CIDR."""
 
 
 class BootReserve:

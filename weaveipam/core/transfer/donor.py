@@ -64,11 +64,15 @@ from weaveipam.core.state.membership_view import MembershipView, as_identity, is
 from weaveipam.core.state.node_blocks import block_of, block_size, ranges_of
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.rings import combine
+from weaveipam.core.transfer.boot_reserve import TOLERANCE
 from weaveipam.core.transfer.grant_contents import TransferredContents, adopt_allocation, take_contents
 from weaveipam.core.transfer.grant_selection import count_spare, select_block, take_donation, take_home_range
 from weaveipam.core.transfer.headroom import Headroom
 from weaveipam.core.transfer.leave_plan import RangeBundle
 from weaveipam.core.transfer.peer_requests import PeerMessage
+
+REFILL_BLOCK_MIN = 8
+"""The smallest ordinary block from which a daemon with last-resort addresses grants a refill."""
 
 
 class Donor:
@@ -112,7 +116,7 @@ class Donor:
         # A grant has one change for each ring that it affects, and `won` has the new ring entries of that
         # change.
         first_change, *other_changes = contents.changes
-        quarantined = self._hand_over_last_resort(contents, request)
+        quarantined = self._hand_over_last_resort(contents)
         record = PendingGrant(
             self._rng.getrandbits(63),
             receiver,
@@ -142,14 +146,8 @@ class Donor:
             Report(Level.INFO, event, tuple(fields)),
         ]
 
-    def _hand_over_last_resort(
-        self, contents: TransferredContents, request: int
-    ) -> tuple[LastResortRange, ...]:
-        """
-        Forgets the last-resort addresses in a grant, and returns those that the receiver must quarantine.
-
-        A receiver that has requested the addresses needs them, so it quarantines none.
-        """
+    def _hand_over_last_resort(self, contents: TransferredContents) -> tuple[LastResortRange, ...]:
+        """Forgets the last-resort addresses in a grant, and returns them for the receiver to quarantine."""
         local = self._local
         removed = [
             record
@@ -157,8 +155,6 @@ class Donor:
             for run in change.won
             for record in local.last_resort.remove(change.ring, run.range)
         ]
-        if request != UNSOLICITED:
-            return ()
         number = local.trust.generation_max
         return tuple(
             replace(it, quarantined_at=number) if it.quarantined_at is None else it for it in removed
@@ -197,6 +193,8 @@ class Donor:
         addresses = self._select_addresses(pool_slice, request, header.sender)
         if addresses is None:
             return refuse(header, request, self._explain_refusal(pool_slice, request))
+        if request.need is not Need.HEADROOM:  # the peer needs them now, so it must not quarantine any
+            self._local.last_resort.remove(request.ring, addresses)
         cooling = [
             CoolingRange(request.ring, overlap)
             for cooling_range in sorted(cooling_before)
@@ -294,15 +292,31 @@ class Donor:
             spare = count_spare(pool_space, sum(addresses.size for addresses in theirs), watermark)
             select = partial(select_block, pool_space, most=spare, beside=theirs)
             return self._select_headroom(pool_slice, select, may_give_up=request.is_last_resort)
-        donate = partial(take_donation, pool_space, request, home, watermark)
-        if sum(addresses.size for addresses in request.within) == request.size:  # exactly these addresses
-            return donate(avoid=())
-        last_resort, pools = local.last_resort, local.pools
-        avoid = last_resort.of(pools, pool_slice).both
-        if request.need is Need.COOLING and not pool_space.space.lowest(request.size, request.within, avoid):
-            has_free = last_resort.give_up(pools, pool_slice, request.size, request.within)
-            avoid = last_resort.of(pools, pool_slice).both if has_free else ()  # otherwise they are cooling
-        return donate(avoid=avoid)
+        avoid = self._ranges_to_keep(pool_slice, request)
+        return None if avoid is None else take_donation(pool_space, request, home, watermark, avoid)
+
+    def _ranges_to_keep(self, pool_slice: PoolSlice, request: SpaceRequest) -> Sequence[Range] | None:
+        """
+        Returns the last-resort ranges that a donation must avoid, after giving up those that it needs.
+
+        None means that a refill must be refused, because only fragments are free between those ranges.
+        """
+        last_resort, pools = self._local.last_resort, self._local.pools
+        space, ranges = pools.spaces[pool_slice].space, last_resort.of(pools, pool_slice)
+        is_exact = sum(addresses.size for addresses in request.within) == request.size
+        if is_exact or not ranges.both:
+            return ()
+        size = max(request.size, REFILL_BLOCK_MIN) if request.need.is_prefetch else request.size
+        if request.need is Need.FREE or space.lowest(size, request.within, ranges.both):
+            return ranges.both
+        if request.need is Need.COOLING:
+            if not last_resort.give_up(pools, pool_slice, request.size, request.within):
+                return ()  # only cooling addresses are left
+        elif request.is_last_resort and any(map(space.free_within, ranges.quarantined)):
+            last_resort.give_up(pools, pool_slice, request.size, request.within)
+        else:
+            return None
+        return last_resort.of(pools, pool_slice).both
 
     def _select_headroom(
         self, pool_slice: PoolSlice, select: Callable[[Sequence[Range]], Range | None], *, may_give_up: bool
@@ -310,8 +324,9 @@ class Donor:
         """
         Selects a block for a peer's headroom. `select` takes the ranges to avoid, and returns the best block.
 
-        Fragments would cost the peer many routes. So if quarantined addresses make a much larger block, this
-        daemon grants the oldest such block, or nothing. It grants its boot reserve only if it has no other.
+        Fragments would cost the peer many routes. So a block may contain a few addresses that stay in
+        quarantine. If only the quarantine has a large block, this daemon grants the oldest one, or nothing.
+        It grants its boot reserve only if it has no other addresses.
         """
         last_resort, pools = self._local.last_resort, self._local.pools
         home, ranges = self.home_ranges.of(pool_slice), last_resort.of(pools, pool_slice)
@@ -319,12 +334,14 @@ class Donor:
         if best is None:
             has_given_up = may_give_up and select(home) and last_resort.give_up(pools, pool_slice, 1, ())
             return self._select_headroom(pool_slice, select, may_give_up=False) if has_given_up else None
-        wanted = min(best.size, RESERVE_MAX)
-        ordinary = select(union((*home, *ranges.both))) if ranges.quarantined else best
-        if ordinary is not None and 2 * ordinary.size >= wanted:
+        if sum(part.size for part in meeting(ranges.quarantined, best)) <= best.size * TOLERANCE:
+            return best
+        wanted, ordinary = min(best.size, RESERVE_MAX), select(union((*home, *ranges.both)))
+        if ordinary is not None and ordinary.size >= (wanted // 2 if may_give_up else wanted):
             return ordinary
         for newer in last_resort.without_oldest(pools, pool_slice) if may_give_up else ():
             if (block := select(union((*home, *newer)))) is not None and block.size >= wanted:
+                last_resort.remove(pool_slice.ring, block)
                 return block
         return None
 
@@ -360,6 +377,7 @@ class Donor:
         spaces = self._local.pools.spaces_in(pool_slice.ring, request.piece)
         released = [part for space, piece in spaces for part in space.space.cooling_within(piece)]
         cooling = [CoolingRange(pool_slice.ring, addresses) for addresses in union((*lent, *released))]
+        self._local.last_resort.remove(request.ring, request.piece)  # no member has a whole block
         return self.grant(request.ring, request.piece, header.sender, request.request, now, cooling)
 
     def can_receive(self, peer: Peer) -> bool:

@@ -265,7 +265,8 @@ class Searches:
         clients = self._waiting.of_query(query) if query.within else []
         durable = any(client.request.cluster_wide and client.request.durable for client in clients)
         pool, ring = query.pool_slice.pool, query.pool_slice.ring
-        is_last_resort = need is Need.HEADROOM and search.rich[owner] <= 0
+        # Ask for last-resort addresses only after every donor has had the chance to spare others.
+        is_last_resort = search.rich[owner] <= 0 if need is Need.HEADROOM else search.attempts > 0
         request = SpaceRequest(
             0, pool, ring, query.within, size, need, durable=durable, is_last_resort=is_last_resort
         )

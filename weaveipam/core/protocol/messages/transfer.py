@@ -79,7 +79,7 @@ class SpaceRequest:
     name: str = ""
     """The sticky name of `key`. If the range is only reserved for that name at the owner, it is granted."""
     is_last_resort: bool = False
-    """For `HEADROOM`, whether all donors have declined, so that they may grant last-resort addresses."""
+    """For a prefetch, whether all donors have declined it, so that they may grant last-resort addresses."""
 
     def is_consistent(self) -> bool:
         """Returns whether the block is valid for the family, and a `key` comes with at most one range."""

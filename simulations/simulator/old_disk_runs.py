@@ -29,7 +29,7 @@ NODE_PODS = 110
 """The kubelet's default limit, which a host must reach after a boot in a partition."""
 ADDRESSES_PER_NODE_MIN = 256
 """The recommended size of a pool."""
-BORROWED_MAX = 300
+BORROWED_MAX = 600
 """The most pods that start on a peer at once."""
 MARGIN = 48
 """The addresses that those pods leave for all other clients."""
@@ -79,7 +79,8 @@ def _boot_from_old_disk(
         if not records.remove_host(victim):
             return False
         stage.run(rng.choice((0.0, 1.1 * world.allocation.cooldown_s)))
-    stage.burst(rng.randint(0, _spare_addresses(stage, peer)), [peer])
+    spare = _spare_addresses(stage, peer)
+    stage.burst(rng.choice((spare, rng.randint(0, spare))), [peer])
     if loss == "removed":
         _boot_alone(stage, victim, lambda: records.bring_back(victim), rng)
         return True

@@ -699,7 +699,7 @@ DEFECTS = (
         "Heirs use the addresses of a removed node like any others.",
         Mutation(LocalState.quarantine, "may_have_reserve(self.pools, pool_slice)", "False"),
         caught_by="uniqueness records",
-        seed=1,
+        seed=3,
         nodes=3,
         faults=(OLD_DISK,),
     ),

@@ -209,7 +209,7 @@ async def _create_components(
 ) -> _Components:
     """Opens the gossip sockets, restores the node, and connects it to a driver that does not run yet."""
     config, opened, reporter = stored.config, stored.opened, process.reporter
-    boot = " ".join(read_boot(config.socket.parent).marks.values())
+    host = _Host(" ".join(read_boot(config.socket.parent).marks.values()), asyncio.get_running_loop().time)
     keys = None
     if config.kubernetes and process.key_file is None:
         keys = SharedKeys(config, opened.records, reporter)
@@ -223,11 +223,11 @@ async def _create_components(
         identity = identity_record(records)
         assert identity is not None, "a node that restarts has stored its next identity"
         settings = with_stored_node(reloader.running.settings(advertised.endpoint), config.data_dir)
-        return _restore_node(identity.peer, settings, restart.keyring, records, boot)
+        return _restore_node(identity.peer, settings, restart.keyring, records, host)
 
     settings = guard.with_holds(with_stored_node(config.settings(advertised.endpoint), config.data_dir))
     keyring = process.keyring if keys is None else keys.initial_keyring()
-    node = _restore_node(stored.me, settings, keyring, opened.records, boot)
+    node = _restore_node(stored.me, settings, keyring, opened.records, host)
     history = stack.enter_context(contextlib.closing(Historian(config, reporter)))
     driver = Driver(node, opened.store, transport, reporter, inbox, rebuild, history)
     driver.on_notification = partial(_dispatch, process.notifier, reporter, inspector, keys, claims, guard)
@@ -406,12 +406,20 @@ def _signal_event(*signals: signal.Signals) -> asyncio.Event:
     return event
 
 
+class _Host(NamedTuple):
+    """What a node needs to know about its host when it is restored."""
+
+    boot: str
+    clock: Callable[[], float]
+    """The event loop's clock. A new identity is restored in the commit thread, which has no event loop."""
+
+
 def _restore_node(
-    me: Peer, settings: NodeSettings, keyring: KeyRing, records: Sequence[Record], boot: str
+    me: Peer, settings: NodeSettings, keyring: KeyRing, records: Sequence[Record], host: _Host
 ) -> StateMachine:
     """Restores the node from the stored records, with a new random session for its packets."""
-    now = asyncio.get_running_loop().time()
-    allocation = replace(settings.allocation, clock_offset_s=time.time() - now, boot=boot)
+    now = host.clock()
+    allocation = replace(settings.allocation, clock_offset_s=time.time() - now, boot=host.boot)
     settings = replace(
         settings, allocation=allocation, keyring=keyring, session=secrets.token_bytes(SESSION_BYTES)
     )

@@ -16,6 +16,15 @@ SLOW_S = 0.01
 """The CPU time in seconds above which a full collection is slow, and its survivors are frozen."""
 FREEZES_MAX = 10_000
 """After this many slow collections, all objects are unfrozen, so that frozen cycles cannot accumulate."""
+YOUNG_OBJECTS_MAX = 5000
+"""
+The number of new objects that starts a collection.
+
+A batch of requests exceeds Python's default of 700, so the collector would visit objects that are about to be
+freed anyway.
+"""
+_YOUNG_COLLECTIONS_MAX = 1
+"""The threshold of the middle generation, which then holds about as many objects as by default."""
 _OLDEST_GENERATION = 2
 
 
@@ -41,8 +50,11 @@ def short_collections() -> Iterator[None]:
             else:
                 gc.unfreeze()
 
+    thresholds = gc.get_threshold()
+    gc.set_threshold(YOUNG_OBJECTS_MAX, _YOUNG_COLLECTIONS_MAX)
     gc.callbacks.append(on_collection)
     try:
         yield
     finally:
         gc.callbacks.remove(on_collection)
+        gc.set_threshold(*thresholds)

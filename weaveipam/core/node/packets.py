@@ -22,6 +22,7 @@ from weaveipam.core.protocol.codec import PacketCodec, Wire
 from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX, Channel, Report, Send
 from weaveipam.core.protocol.keyring import Key
 from weaveipam.core.protocol.messages import UNFORMED, Header, Message
+from weaveipam.core.protocol.messages.names import NameRequest
 from weaveipam.core.protocol.messages.voting import Accept, ConfigShare, Prepare
 from weaveipam.core.protocol.values import Endpoint
 
@@ -31,9 +32,9 @@ ENCODE_BATCH = 200
 """The number of pools in a configuration, or of messages after it, that are encoded in one increment."""
 UNFINISHED_MAX = 64
 """The most packets that can await incremental encoding. Further ones are dropped, and requested again."""
-BALLOT_MESSAGES_MAX = 4
+BROADCASTS_MAX = 4
 """
-The size of the cache for `Prepare` and `Accept`.
+The size of the cache for `Prepare`, `Accept` and `NameRequest`.
 
 Electors and other members get different messages, in two versions.
 """
@@ -63,8 +64,8 @@ class Packets:
         self._cluster_id = UNFORMED
         self._unfinished: dict[tuple[Endpoint, int], Iterator[Sequence[Send] | None]] = {}
         """The incremental encoders in progress, by target and number of messages."""
-        self._ballot_cache: deque[tuple[PacketCodec, Message, bytes]] = deque(maxlen=BALLOT_MESSAGES_MAX)
-        """The most recently encoded ballot messages, each with its codec and its bytes."""
+        self._broadcast_cache: deque[tuple[PacketCodec, Message, bytes]] = deque(maxlen=BROADCASTS_MAX)
+        """The most recently encoded messages of these kinds, each with its codec and its bytes."""
         self.set_cluster_id(UNFORMED)
 
     def set_cluster_id(self, cluster_id: bytes) -> None:
@@ -136,19 +137,20 @@ class Packets:
 
     def _encode(self, packet_codec: PacketCodec, message: Message) -> bytes:
         """
-        Encodes a message, with a cache for ballot messages.
+        Encodes a message, with a cache for the large ones that several members get.
 
-        A ballot sends the same message to every member, and that message can list all members.
+        A ballot sends the same message to every member, and that message can list all members. An owner sends
+        the same records to every elector.
         """
-        if type(message) is not Prepare and type(message) is not Accept:
+        if type(message) not in {Prepare, Accept, NameRequest}:
             return packet_codec.encode_message(message)
         # The cache is not a dict, because hashing would read the whole message, whereas `==` skips the parts
         # that are identical objects.
-        for cached_codec, cached_message, entry in self._ballot_cache:
+        for cached_codec, cached_message, entry in self._broadcast_cache:
             if cached_codec is packet_codec and cached_message == message:
                 return entry
         entry = packet_codec.encode_message(message)
-        self._ballot_cache.appendleft((packet_codec, message, entry))
+        self._broadcast_cache.appendleft((packet_codec, message, entry))
         return entry
 
     @property

@@ -231,13 +231,12 @@ class NameStore:
         """
         changed: dict[Place, NameRecord] = {}
         for record in records:
-            stored_record = self._records.get(record.place)
-            newest = replace(
-                record if stored_record is None else max(record, stored_record, key=record_version),
-                number=number,
-            )
+            place = record.place
+            stored_record = self._records.get(place)
+            newest = record if stored_record is None else max(record, stored_record, key=record_version)
+            newest = newest.with_number(number)
             if newest != stored_record and not self.has_tombstone(newest):
-                self._records[record.place] = changed[record.place] = newest
+                self._records[place] = changed[place] = newest
         return self._write(tuple(map(StoredName, changed.values())), ())
 
     def take_list(self, records: Iterable[NameRecord], number: int) -> list[Persist]:
@@ -407,7 +406,7 @@ class NameStore:
             self._index = None
             return
         for place in places:
-            position = bisect_left(self._index, place)
+            position = bisect_left(self._index, _start(place), key=_start)
             if self._index[position : position + 1] != [place]:
                 self._index.insert(position, place)
 

@@ -11,8 +11,9 @@ import asyncio
 import hmac
 import logging
 import socket
+import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from importlib.resources import files
 from typing import Any, TypeAlias, TypeVar
@@ -328,8 +329,9 @@ class _Handlers:
 
     async def allocate(self, request: web.Request, query: Fields) -> web.Response:
         wait_s, dry_run = query["wait"], query["dry_run"]
-        allocation_request = schema.allocate_request(parse_body(await request.read()))
-        return await reply(await self.ask(replace(allocation_request, wait_s=wait_s, dry_run=dry_run)))
+        document = parse_body(await request.read())
+        allocation = schema.allocate_request(document, wait_s=wait_s, dry_run=dry_run, at=int(time.time()))
+        return await reply(await self.ask(allocation))
 
     async def lookup(self, request: web.Request, query: Fields) -> web.Response:
         network = query.get("network")

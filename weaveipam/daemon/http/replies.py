@@ -37,7 +37,7 @@ ITEMS_PER_CHUNK = 100
 """The number of list items that are serialized before yielding to other clients."""
 
 _PROBLEM_JSON = "application/problem+json"
-as_json = functools.partial(web.json_response, dumps=functools.partial(json.dumps, sort_keys=True))
+as_json = functools.partial(web.json_response, dumps=json.JSONEncoder(sort_keys=True).encode)
 
 
 class NodeRefusalError(Exception):

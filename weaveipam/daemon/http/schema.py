@@ -48,6 +48,7 @@ from weaveipam.daemon.http.fields import (
     short_line,
     switch,
 )
+from weaveipam.daemon.http.parameters import WAIT_S
 from weaveipam.errors import RequestError
 
 KEY_LINE_CHARACTERS_MAX = 256
@@ -290,9 +291,13 @@ KEY_CHOICE = Body("KeyChoice", {"id": line("The ID of a key that the daemon acce
 _SELECTION: Form = {"key": KEY, "address": ADDRESS, "network": NETWORK}
 
 
-def allocate_request(document: Mapping[str, Any]) -> Allocate:
+def allocate_request(
+    document: Mapping[str, Any], *, wait_s: float = WAIT_S, dry_run: bool = False, at: int = 0
+) -> Allocate:
     """
     Parses the body of `POST /v1/allocations`.
+
+    The other arguments are fields of the result, which is too large to copy for each of them.
 
     Raises:
         RequestError: a field is unknown, missing or invalid, or conflicts with another field.
@@ -311,6 +316,9 @@ def allocate_request(document: Mapping[str, Any]) -> Allocate:
         subject=_parse_subject(fields["subject"]),
         ttl_s=ttl_s,
         packed=False,
+        wait_s=wait_s,
+        dry_run=dry_run,
+        at=at,
     )
 
 

@@ -292,6 +292,7 @@ class Store:
         if has_optional:
             self._write_optional(puts, deletes, identity)
             puts = [row for row in puts if row[0] not in self._optional]
+            deletes = [key for key in deletes if key.kind not in self._optional]
         if config is not None and config.drops_parts:
             self._connection.executemany("DELETE FROM records WHERE kind = ?", zip(PART_KINDS))
         if deletes:
@@ -315,7 +316,8 @@ class Store:
         if identity != self._identity:
             known = [(identity, kind) for kind in sorted(self._optional)]
             connection.executemany("UPDATE optional_records SET identity = ? WHERE kind = ?", known)
-        connection.executemany("DELETE FROM optional_records WHERE kind = ? AND key = ?", deletes)
+        keys = [key for key in deletes if key.kind in self._optional]
+        connection.executemany("DELETE FROM optional_records WHERE kind = ? AND key = ?", keys)
         rows = [(*row, identity) for row in puts if row[0] in self._optional]
         connection.executemany("REPLACE INTO optional_records VALUES (?, ?, ?, ?)", rows)
 

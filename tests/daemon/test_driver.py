@@ -169,6 +169,25 @@ async def test_a_commit_is_as_durable_as_its_strongest_part(world: _World) -> No
     assert (1, 1) == (world.driver.counters["commits.host"], world.driver.counters["commits.process"])
 
 
+@pytest.mark.parametrize(
+    ("durability", "next_event"), [(Durability.HOST, "wake"), (Durability.PROCESS, "write a")]
+)
+async def test_a_timer_that_a_request_makes_due_shares_its_fsync(
+    world: _World, durability: Durability, next_event: str
+) -> None:
+    """A batch that waits for the disk also runs the new timer. Any other batch responds first."""
+
+    def on_request(number: int) -> tuple[Effect, ...]:
+        world.wake_at = -math.inf
+        return _persist("a", durability), Reply(number, ANSWER)
+
+    world.on_request = on_request
+    world.start()
+    await world.driver.ask(REQUEST)
+
+    assert world.log[:2] == ["request 1", next_event]
+
+
 async def test_losses_are_stored_before_their_cause(world: _World) -> None:
     """A loss is stored before the commit that causes it, so that a crash cannot leave it unreported."""
     world.driver.on_losses = lambda losses: world.log.extend(f"loss {loss.subject}" for loss in losses)

@@ -242,7 +242,7 @@ class Driver:
         if max(len(self._pending), len(self._requests)) >= PENDING_REQUESTS_MAX:
             self._counts["refused.overloaded"] += 1
             return Refusal(Reason.OVERLOADED, f"{PENDING_REQUESTS_MAX} requests are waiting. Try again later")
-        if isinstance(request, Allocate):
+        if isinstance(request, Allocate) and not request.at:
             request = replace(request, at=int(time.time()))  # the core has no wall clock
         request_id, future = self._enqueue(request)
         try:
@@ -405,6 +405,10 @@ class Driver:
                 return effects
             if time.thread_time() > until_s:
                 break
+        # If the batch waits for the disk anyway, the timers that it has made due share its commit. So the
+        # replicas of durable allocations leave together with the responses.
+        if any(type(effect) is Persist and effect.durability is Durability.HOST for effect in effects):
+            self._wake_at = min(self._wake_at, max(now, node.wake_at))
         # A packet that arrived before the deadline may be the response that the timer is waiting for.
         # Firing first would make an overloaded daemon suspect healthy peers.
         if self._wake_at <= now and not self._inbox.has_before(self._wake_at):

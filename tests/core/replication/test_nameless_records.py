@@ -6,11 +6,13 @@ from dataclasses import replace
 
 import pytest
 
-from support.cluster import Cluster, pool
+from support.cluster import Cluster, messages, pool
+from weaveipam.core.protocol.messages.anti_entropy import Ownership
+from weaveipam.core.protocol.messages.names import NameReply, NameRequest
 from weaveipam.core.protocol.requests.allocation import Allocate, Release
 from weaveipam.core.protocol.requests.conflicts import GetCheck
 from weaveipam.core.replication.backlog import OVERDUE_S
-from weaveipam.core.replication.outbox import IN_FLIGHT_MAX
+from weaveipam.core.replication.outbox import GATHER_S_MAX, IN_FLIGHT_MAX
 
 
 @pytest.fixture
@@ -106,3 +108,52 @@ def test_a_single_daemon_stores_no_replicas() -> None:
     made.run(1)
 
     assert made.running("a")._local.names.size == 0
+
+
+def batches(made: Cluster, name: str) -> list[list[str]]:
+    """The keys in each distinct request with which a daemon has sent records."""
+    sent = (message for sender, send in made.sent if sender == name for message in messages(send))
+    requests = dict.fromkeys(
+        message for message in sent if isinstance(message, NameRequest) and message.entries
+    )
+    return [[entry.record.kept.key for entry in each.entries if entry.record.kept] for each in requests]
+
+
+def test_changes_share_a_request_while_the_previous_one_awaits_its_quorum(three: Cluster) -> None:
+    """The first record is sent immediately, and the next ones together when its quorum has replied."""
+    three.sent.clear()
+    allocate(three, "c", 3)
+    assert batches(three, "c") == [["vm0"]]
+
+    three.run(GATHER_S_MAX / 2)
+
+    assert batches(three, "c") == [["vm0"], ["vm1", "vm2"]]
+
+
+def test_a_lost_reply_delays_other_records_only_briefly(three: Cluster) -> None:
+    """Records reach the electors although an earlier request has no quorum."""
+    three.lose(NameReply)
+    keys = allocate(three, "c", 3)
+
+    three.run(2 * GATHER_S_MAX)
+
+    assert replicas(three, "a") == replicas(three, "b") == keys
+
+
+def test_a_burst_of_releases_is_gossiped_in_few_messages(three: Cluster) -> None:
+    """Releases share the messages about their new tokens, and all members get these tokens."""
+    allocations = [three.allocate("c", "", Allocate(f"vm{number}", durable=True)) for number in range(40)]
+    three.run(1)
+    three.sent.clear()
+    ring = allocations[0].ranges[0][0]
+    before = three.running("a")._local.rings[ring]
+
+    for allocation in allocations[::2]:
+        three.answer("c", Release(allocation.key))
+    three.run(0.3)
+
+    sent = (message for sender, send in three.sent if sender == "c" for message in messages(send))
+    assert 0 < len({message for message in sent if isinstance(message, Ownership)}) < 5
+    after = three.running("a")._local.rings[ring]
+    released = [allocation.addresses[0].range.start for allocation in allocations[::2]]
+    assert all(after.at(address).token > before.at(address).token for address in released)

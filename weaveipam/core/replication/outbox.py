@@ -33,6 +33,8 @@ The most entries in flight at a time, unless clients are waiting for them.
 The limit applies separately to names and to allocations without a name, so that a large import does not delay
 any name.
 """
+GATHER_S_MAX = 0.02
+"""The most seconds that changes of allocations without a name wait for the reply to the previous request."""
 STANDBY_TIMEOUT_FACTOR = 4
 """
 How long an entry is retransmitted to an unresponsive standby, in multiples of `donor_timeout_s`.
@@ -81,6 +83,8 @@ class Outbox:
         """The place of each entry in `_in_flight`, by the entry's request number."""
         self.name_room = self.nameless_room = IN_FLIGHT_MAX
         """How many more entries of each kind fit within `IN_FLIGHT_MAX`."""
+        self._last_nameless: InFlight | None = None
+        """The latest entry of an allocation without a name that was sent."""
         self._missed: set[Peer] = set()
         self._send_at = math.inf
         self._repeat = Retry(local.settings.repeat_s, PAUSE_MAX * local.settings.repeat_s)
@@ -91,6 +95,17 @@ class Outbox:
     def get(self, place: Place) -> InFlight | None:
         """Returns the entry that is being sent for a place, if any."""
         return self._in_flight.get(place)
+
+    @property
+    def gathers_until(self) -> float:
+        """
+        Until when changes of allocations without a name stay queued, in seconds on the monotonic clock.
+
+        As in Nagle's algorithm, a change is sent immediately unless a request awaits its quorum. The changes
+        that gather in the meantime share one request, and so one commit at each elector.
+        """
+        last = self._last_nameless
+        return -math.inf if last is None or last.is_concluded else last.sent_at + GATHER_S_MAX
 
     def unconcluded(self) -> list[Place]:
         """Returns the places of the entries that no quorum has replied to yet."""
@@ -215,9 +230,7 @@ class Outbox:
             if is_retransmission or now < in_flight.sent_at
         ]
         for in_flight in due:
-            in_flight.sent_at = min(in_flight.sent_at, now)
-            if _is_replica(in_flight.entry) and not in_flight.is_concluded:
-                self._backlog.note_sent(in_flight.entry.record.place, now)
+            self._note_sent(in_flight, now)
         self._send_at = math.inf
         if is_retransmission and not is_urgent:
             self._repeat.again(now)
@@ -236,3 +249,11 @@ class Outbox:
         if not self._in_flight:
             self._repeat.stop()
         return steps
+
+    def _note_sent(self, in_flight: InFlight, now: float) -> None:
+        place = in_flight.entry.record.place
+        if now < in_flight.sent_at and not is_name_place(place):
+            self._last_nameless = in_flight
+        in_flight.sent_at = min(in_flight.sent_at, now)
+        if _is_replica(in_flight.entry) and not in_flight.is_concluded:
+            self._backlog.note_sent(place, now)

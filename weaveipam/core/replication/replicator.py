@@ -190,9 +190,11 @@ class Replicator:
     @property
     def wake_at(self) -> float:
         """When `wake` is next due, in seconds on the monotonic clock."""
-        if any(changed and room > 0 for changed, room in self._queues()):
+        allocations, outbox = self._local.allocations, self._outbox
+        if allocations.changed_names and outbox.name_room > 0:
             return -math.inf
         return min(
+            outbox.gathers_until if allocations.changed_durable and outbox.nameless_room > 0 else math.inf,
             self.recall.wake_at,
             self._replica_set.wake_at,
             self.names.wake_at,
@@ -230,6 +232,8 @@ class Replicator:
         queues = self._queues()
         self.backlog.note_queue(now, is_blocked=any(changed and room <= 0 for changed, room in queues))
         for changed, room in queues:
+            if changed is not changed_names and now < self._outbox.gathers_until:
+                continue
             for place in list(islice(changed, max(0, room))):
                 due[place] = changed.pop(place)
         return due

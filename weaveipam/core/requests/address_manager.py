@@ -467,6 +467,7 @@ class AddressManager:
             self.allocator,
             Timer(lambda: donor.grants.wake_at, partial(donor.grants.wake, self._membership)),
             Timer(lambda: local.cooldown_ends_at, local.end_cooldowns),
+            Timer(lambda: local.publish_at, local.publish_raised_tokens),
         )
         serving = (
             self.releases,

@@ -29,7 +29,7 @@ from ring.changes import divide, grant, may_move_name
 from ring.ring import Peer, Ring, Run
 from weaveipam.core.protocol.codec import digest_key
 from weaveipam.core.protocol.decisions import NameRecord, RingRanges, differences
-from weaveipam.core.protocol.effects import Durability, Persist, Step
+from weaveipam.core.protocol.effects import Durability, Persist, Publish, Step
 from weaveipam.core.protocol.messages.anti_entropy import Ownership
 from weaveipam.core.protocol.messages.voting import AddressUse
 from weaveipam.core.protocol.records import (
@@ -46,7 +46,16 @@ from weaveipam.core.protocol.records import (
 )
 from weaveipam.core.protocol.requests.conflicts import ReportPodMismatches
 from weaveipam.core.protocol.requests.history import Ending, labels_after_repeat
-from weaveipam.core.protocol.values import NAMES, Allocation, Assigned, ClusterGenesis, Pool, RingId, RingRuns
+from weaveipam.core.protocol.values import (
+    NAMES,
+    Allocation,
+    Assigned,
+    ClusterGenesis,
+    Pool,
+    RingId,
+    RingRuns,
+    by_ring,
+)
 from weaveipam.core.state.allocation_table import AllocationTable, durability_of, ranges_in_ring
 from weaveipam.core.state.changes import Changes
 from weaveipam.core.state.coalescer import RUNS_MAX, Coalescer
@@ -69,6 +78,9 @@ from weaveipam.core.state.rings import RingChange, Rings, combine
 from weaveipam.core.state.service_guard import ServiceGuard
 from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.core.state.trust import TrustFilter
+
+PUBLISH_S = 0.2
+"""The shortest interval between two messages about the tokens that releases have raised."""
 
 
 class LocalState:
@@ -127,6 +139,9 @@ class LocalState:
         self.trust = TrustFilter(me)
         self.advise = advise
         """Returns advice about unresponsive members, for error messages."""
+        self._unpublished: list[Place] = []
+        """The addresses whose tokens a release has raised, and that have not been gossiped yet."""
+        self._published_at = -math.inf
         self._coalescer = Coalescer(me, settings.coalesce_s, self._may_restate)
 
     def set_object_labels(self, labels: Iterable[tuple[str, str]]) -> None:
@@ -367,11 +382,16 @@ class LocalState:
         return [*steps, Persist((), tuple(ended), durability_of(*released))] if ended else steps
 
     def _end_record(self, place: Place, now: float) -> list[Step]:
-        """Queues a record's tombstone, and raises the token, so that the next record supersedes both."""
+        """
+        Queues a record's tombstone, and raises the token, so that the next record supersedes both.
+
+        `publish_raised_tokens` gossips the new token, so that a burst of releases shares one message.
+        """
         run = self.rings[place[0]].at(place[1].start)
         assert run is not None, "this daemon owns the address"
         self.allocations.queue_for_replication(place, run.token)
-        return self.restate(*place, now)
+        self._unpublished.append(place)
+        return self._raise_token(*place, now).writes
 
     def _store_tombstone(self, allocation: Allocation) -> list[Persist]:
         """
@@ -685,10 +705,32 @@ class LocalState:
 
     def restate(self, ring: RingId, addresses: Range, now: float) -> list[Step]:
         """Gives owned addresses a higher token, and returns the steps that persist and gossip the change."""
+        change = self._raise_token(ring, addresses, now)
+        return [*change.writes, *change.news]
+
+    def _raise_token(self, ring: RingId, addresses: Range, now: float) -> RingChange:
         change = self.rings.merge(ring, grant(self.rings[ring], addresses, self.me, self.me))
         assert change.persist is not None, "a higher epoch always changes the ring"
         self._coalescer.expect(ring, addresses, now)
-        return [change.persist, *change.news]
+        return change
+
+    @property
+    def publish_at(self) -> float:
+        """When to call `publish_raised_tokens` next, in seconds on the monotonic clock."""
+        return self._published_at + PUBLISH_S if self._unpublished else math.inf
+
+    def publish_raised_tokens(self, now: float) -> list[Step]:
+        """Gossips the tokens that releases have raised since the last call, in one message per ring."""
+        if now < self.publish_at:
+            return []
+        places, self._unpublished, self._published_at = self._unpublished, [], now
+        steps: list[Step] = []
+        for ring, ranges in by_ring(places).items():
+            runs = {self.rings[ring].at(addresses.start) for addresses in ranges}
+            # An address that was transferred or removed in the meantime has a later statement.
+            if own_runs := sorted(run for run in runs if run is not None and run.owner == self.me):
+                steps.append(Publish(Ownership(ring, tuple(own_runs))))
+        return steps
 
     def has_received(self, ring: RingId, addresses: Range) -> bool:
         """Returns whether this daemon owns a whole range, and no part of it is still awaited."""

@@ -436,7 +436,7 @@ async def test_records_go_with_their_member(
 ) -> None:
     """A member that has left, or was removed, no longer holds deletions back."""
     with pair(tmp_path_factory.mktemp("nb")) as (a, b):
-        allocate(b, "pods", "at-b")
+        allocate(b, "pods", "at-b", durable=False)
         sync = build(mirror="*", socket=str(a.socket))
         await sync_until(lambda: described(server), sync)
         if how == "leave":

@@ -4,7 +4,7 @@ import pytest
 
 from weaveipam.core.protocol.effects import Durability, Persist
 from weaveipam.core.protocol.notifications import DecisionsApplied, Notification, Ready
-from weaveipam.core.protocol.records import Leased
+from weaveipam.core.protocol.records import Leased, Receipt
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.daemon.changes import Change, RecentChanges, RecentPools
 
@@ -51,3 +51,17 @@ def test_all_pools_may_change_at_once(notification: Notification) -> None:
 
     recent.note(notification)
     assert recent.after(start, 9) is None
+
+
+def test_a_change_of_a_replicated_allocation_is_reported_but_not_its_receipt() -> None:
+    """A new TTL of a replicated allocation appears once. A write that only adds the receipt does not."""
+    recent, receipt = RecentChanges(), Receipt(incarnation=1, number=1)
+    stored = Leased(A._replace(durable=True), replicated=receipt)
+    renewed = Leased(A._replace(durable=True, ttl_s=60), replicated=receipt)
+    start = recent.position()
+
+    recent.note(
+        [Persist((stored,), (), Durability.PROCESS), Persist((renewed, renewed), (), Durability.HOST)]
+    )
+
+    assert recent.after(start, 9) == ([Change("default", "a/1", renewed.allocation)], recent.position())

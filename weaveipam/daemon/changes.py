@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterable
 from itertools import islice
 from typing import Generic, NamedTuple, TypeVar
 
-from weaveipam.core.protocol.effects import Persist
+from weaveipam.core.protocol.effects import Durability, Persist
 from weaveipam.core.protocol.notifications import DecisionsApplied, Notification, Ready
 from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.values import Allocation
@@ -85,7 +85,11 @@ class RecentChanges(_Feed[Change]):
             return
         for persist in persists:
             records = (record for record in persist.put if isinstance(record, Leased))
-            allocated = [record.allocation for record in records if record.replicated is None]
+            # Adding a receipt rewrites a record without changing its allocation. Unlike a change of a durable
+            # allocation, that write need not survive a power failure.
+            is_synced = persist.durability is Durability.HOST
+            changed = (record.allocation for record in records if is_synced or record.replicated is None)
+            allocated = dict.fromkeys(changed)
             # The key of an allocation's record is `NETWORK/KEY`.
             deleted_keys = [record.key.split("/", 1) for record in persist.delete if record.kind == "Leased"]
             self._add([Change(network, key, None) for network, key in deleted_keys])

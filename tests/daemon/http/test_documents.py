@@ -231,6 +231,7 @@ ANSWERS: list[tuple[Response, object]] = [
             "lent": 9,
             "twice": 10,
             "closed": [],
+            "disk_confirmed": True,
             "version": "0.1.0",
             "sealed": True,
         },

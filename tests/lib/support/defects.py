@@ -242,8 +242,8 @@ DEFECTS = (
         "A daemon with exactly as many free addresses as are requested asks others first.",
         Mutation(
             Pools.take,
-            "pool_space.space.allocate_block(..., ..., packed=packed)",
-            "pool_space.space.allocate_block(..., ..., packed=packed)"
+            "pool_space.space.allocate_block(..., ..., packed=packed, first=first, avoid=avoid)",
+            "pool_space.space.allocate_block(size, within, packed=packed, first=first, avoid=avoid)"
             " if cooling or pool_space.space.free_count > size else None",
         ),
         caught_by="local",

@@ -19,8 +19,8 @@ from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.transfer.headroom import EVEN_SHARE_MIN, Headroom
 
-SHARE_MAX = 2 / 3
-"""The largest part of an even share that a reserve may take, so that other clients seldom need it."""
+FULL_SHARE_MIN = 192
+"""The least even share for a full reserve. Below it, a third at most, since reserves fragment a full pool."""
 TOLERANCE = 1 / 8
 """The part of a reserve that may be missing, so that a gateway or a small quarantine adds no CIDR."""
 
@@ -64,7 +64,7 @@ class BootReserve:
         share = self._headroom.even_share(pool_slice)
         if share < EVEN_SHARE_MIN:
             return 0, 0
-        size = min(RESERVE_MAX, 1 << int(share * SHARE_MAX).bit_length() - 1)
+        size = RESERVE_MAX if share >= FULL_SHARE_MIN else 1 << int(share / 3).bit_length() - 1
         reserve = local.last_resort.of(local.pools, pool_slice).reserve
         present = sum(part.size for span in self._spans(pool_slice) for part in meeting(reserve, span))
         return size - present, int(size * TOLERANCE)

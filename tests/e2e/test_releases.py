@@ -341,7 +341,7 @@ def test_a_daemon_goes_back_to_the_previous_release(make_hosts: MakeHosts, previ
     remove(a, c, [a, b])
     b.use("ended")
     b.ask("DELETE", "/v1/allocations/name%2Fended")
-    b.allocate("plain")
+    b.allocate("plain", durable=False)
     before = b.held(), identities(b)
     assert b.terminate() == 0
     assert {"EndedName", "NamesListed"} <= b.stored()

@@ -19,9 +19,9 @@ removed or leaves. A loss excuses a broken statement only if no protocol could h
   that was not replicated, or if one of the disks was restored from a snapshot, which may contain the record.
 - A daemon took a new identity before it had replicated a release. The tombstones that it still had to send
   were only in memory.
-- A client repeated its request at a restored daemon that reached no other member, and got what that disk had
-  for the key. Until the cluster is healthy again, this excuses that key, and a key that has the same address.
-  Nothing excuses an address that such a daemon gives to a new client.
+- A client repeated its request at a restored or removed daemon that reached no other member, and got what
+  that disk had for the key. Until the cluster is healthy again, this excuses that key, and a key that has the
+  same address. Nothing excuses an address that such a daemon gives to a new client.
 
 Nothing is known about an excused key until its next statement.
 
@@ -64,6 +64,7 @@ from simulations.simulator.facts import (
     RecordsLost,
     RemovalRequested,
     Replicated,
+    ReturnedAlone,
 )
 from weaveipam.core.protocol.decisions import SURVIVORS_SKIP
 
@@ -198,13 +199,11 @@ class Records:
                 identities.add(fact.identity)
             case RecordsLost():
                 if fact.isolated:
-                    self._stale_disks[fact.machine] = {
-                        name
-                        for name, key in self._keys.items()
-                        if fact.machine in key.holders | key.former_holders
-                    }
+                    self._note_stale_disk(fact.machine)
                 self._apply_loss(fact.machine, fact.cause or ("rolled-back" if fact.older else "replaced"))
                 self._snapshot = None if fact.calm_at is None else (fact.machine, fact.calm_at)
+            case ReturnedAlone():
+                self._note_stale_disk(fact.machine)
             case PowerLost(permanently=True, lost=True) | Departed():
                 self._apply_loss(fact.machine, "removed")
             case RemovalRequested():
@@ -213,6 +212,11 @@ class Records:
                         self._apply_loss(identity.name, "removed")
             case _:
                 pass
+
+    def _note_stale_disk(self, machine: str) -> None:
+        self._stale_disks[machine] = {
+            name for name, key in self._keys.items() if machine in key.holders | key.former_holders
+        }
 
     def _follow_decisions(self, number: int) -> None:
         """Detects a removal with `--survivors`, after which a missing record proves no release."""

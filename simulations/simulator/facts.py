@@ -136,6 +136,14 @@ class RecordsLost:
 
 
 @dataclass(frozen=True, slots=True)
+class ReturnedAlone:
+    """A host that was removed has booted from its old disk, and reaches no member."""
+
+    when: float
+    machine: str
+
+
+@dataclass(frozen=True, slots=True)
 class RecordsRecalled:
     """A daemon with a new identity has fetched the electors' replicas of its durable allocations."""
 
@@ -525,6 +533,7 @@ Fact: TypeAlias = (
     | Abandoned
     | PowerLost
     | RecordsLost
+    | ReturnedAlone
     | RecordsRecalled
     | OwnershipReport
     | ElectorsReport

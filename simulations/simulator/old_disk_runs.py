@@ -18,6 +18,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from random import Random
 
+from simulations.simulator.facts import ReturnedAlone
 from simulations.simulator.faults.recoveries import is_witnessed
 from simulations.simulator.record_runs import WITNESS_S, RecordWorkload, inject_faults
 from simulations.simulator.simulated_stage import SimulatedStage
@@ -82,12 +83,13 @@ def _boot_from_old_disk(
     spare = _spare_addresses(stage, peer)
     stage.burst(rng.choice((spare, rng.randint(0, spare))), [peer])
     if loss == "removed":
-        _boot_alone(stage, victim, lambda: records.bring_back(victim), rng)
+        world.emit(ReturnedAlone(world.now, victim))
+        _boot_alone(stage, victim, lambda: records.bring_back(victim), rng, may_notice=True)
         return True
     # Once the partition has healed, only a witness can tell the daemon that its disk is old.
     is_detectable = stage.wait(lambda: is_witnessed(world, world.machines[victim], 1), WITNESS_S, 0.05)
     restore = partial(records.restore, victim, marked=not is_detectable, isolated=True)
-    _boot_alone(stage, victim, restore, rng, starts_pods=is_detectable)
+    _boot_alone(stage, victim, restore, rng, may_notice=True)
     return True
 
 
@@ -104,9 +106,16 @@ def _spare_addresses(stage: SimulatedStage, peer: str) -> int:
 
 
 def _boot_alone(
-    stage: SimulatedStage, name: str, boot: Callable[[], None], rng: Random, *, starts_pods: bool = True
+    stage: SimulatedStage, name: str, boot: Callable[[], None], rng: Random, *, may_notice: bool = False
 ) -> None:
-    """Calls `boot` while a host is isolated, starts a full node's pods there, and heals the partition."""
+    """
+    Calls `boot` while a host is isolated, starts a full node's pods there, and heals the partition.
+
+    With `may_notice`, a mark on the disk or a packet in flight can tell the daemon that its disk is old. Its
+    new identity then owns no addresses, and so starts no pods.
+    """
+    machine = stage.world.machines[name]
+    identity = machine.identity
     stage.split([name], [other for other in stage.names if other != name])
     stage.clients.cordoned.add(name)
     boot()
@@ -115,7 +124,7 @@ def _boot_alone(
         stage.kill(name)
         stage.start(name)
         stage.run(stage.world.allocation.sync_wait_s + 0.5)
-    if starts_pods:
+    if machine.identity == identity or not may_notice:
         started = stage.burst(NODE_PODS, [name])
         stage.claim(f"{name} starts {NODE_PODS} pods on its own, but started {started}", started == NODE_PODS)
     stage.run(rng.uniform(0.0, 5.0))

@@ -647,7 +647,7 @@ class LocalState:
     @property
     def coalesce_at(self) -> float:
         """When to call `coalesce` next, in seconds on the monotonic clock."""
-        return self._coalescer.wake_at
+        return math.inf if self.readiness.may_be_outdated else self._coalescer.wake_at
 
     def trusted(self, ownership: Ownership) -> Ring | None:
         """Returns the runs of a message that may be merged, as a ring, or None if the message is invalid."""
@@ -840,6 +840,8 @@ class LocalState:
 
     def coalesce(self, now: float) -> list[Step]:
         """Merges this daemon's adjacent runs where it has gained addresses, and renews old tokens."""
+        if self.readiness.may_be_outdated:
+            return []  # a higher token would take back addresses that it has granted since the snapshot
         generation_min = self.trust.generation_min
         if self._coalescer.renew_at <= now:
             self._coalescer.renew_at = math.inf

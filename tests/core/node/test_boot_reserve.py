@@ -376,3 +376,54 @@ def test_a_static_address_is_taken_out_of_the_reserve() -> None:
         assert addresses(it, at, [Allocate(f"static-{at}", wants=(want,), durable=True)]) == {address}
 
     assert stored(it, "a") == reserve - {first, second}
+
+
+def test_a_refill_spares_the_quarantine_until_the_pool_runs_out() -> None:
+    """A daemon that is below its watermark, but has addresses left, does not prefetch quarantined ones."""
+    it = formed()
+    reserve = stored(it, "c")
+    remove(it, "c", at="a")
+    quarantined = stored(it, "a", quarantined=True) | stored(it, "b", quarantined=True)
+
+    pods(it, "a", 1021 - len(quarantined) - len(stored(it, "b")) - 40)
+    it.run(20)
+
+    assert reserve <= stored(it, "a", quarantined=True) | stored(it, "b", quarantined=True)
+
+
+@pytest.mark.parametrize(("count", "reconnects"), [(1, False), (40, True)])
+def test_machines_in_a_partition_leave_room_for_110_containers(count: int, reconnects: bool) -> None:
+    """A node that owns only its reserve gives up little of it for other clients, and replaces the rest."""
+    it = formed("a", pool("pods", "10.0.0.0/23"))
+    it.add("b", join="a")
+    it.run(8)
+    it.cut = {"b"}
+    it.run(10)
+    machines(it, "b", count)
+    assert len(stored(it, "b")) < 128
+    if reconnects:
+        it.cut = set()
+        it.run(20)
+
+    boot_alone(it, "b")
+
+    assert len(pods(it, "b", 110)) == 110
+
+
+def test_a_snapshot_does_not_take_back_what_it_has_granted_since() -> None:
+    """The only elector marks its peer as absent, but does not renew its outdated tokens."""
+    it = formed("a", pool("pods", "10.0.0.0/23"))
+    it.add("b", join="a")
+    it.run(8)
+    addresses(it, "b", [Allocate("db", sticky=True)])  # its decision puts b on the roster
+    it.run(2)
+    snapshot = dict(it.hosts["a"].disk)
+    pods(it, "b", 300)
+    boot_alone(it, "a", snapshot)
+    it.run(60)
+
+    it.cut = set()
+    it.run(8)
+
+    assert "next-life" in it.events("a")
+    assert "ownership-lost" not in it.events("b")

@@ -33,6 +33,8 @@ from weaveipam.core.state.range_map import RangeMap
 
 RESERVE_MAX = 128
 """The size of a full boot reserve, which suffices for the kubelet's default limit of 110 pods."""
+RESERVE_STEP = 8
+"""The first part of a reserve that is given up. The parts then double, so the first two leave 112."""
 
 
 def is_host_bound(request: Allocate) -> bool:
@@ -127,7 +129,7 @@ class LastResort:
         else:
             block = pool_space.space.lowest(size, within)
         removed = [] if block is None else self.remove(pool_slice.ring, block)
-        pool_space.is_tight |= any(record.quarantined_at is None for record in removed)
+        pool_space.reserve_given_up += sum(it.range.size for it in removed if it.quarantined_at is None)
         return bool(removed)
 
     def take_write(self) -> Persist | None:
@@ -140,18 +142,18 @@ class LastResort:
 
     def _choose_block(self, pools: Pools, pool_slice: PoolSlice, within: Sequence[Range]) -> Range | None:
         """Returns the free last-resort addresses to give up next, or None if none of them is `within`."""
-        space = pools.spaces[pool_slice].space
+        pool_space = pools.spaces[pool_slice]
         free = [
             (record.quarantined_at, largest_block(piece))
             for record in self._in_slice(pools, pool_slice)
             for allowed in filter(None, map(record.range.meet, within or (record.range,)))
-            for piece in space.free_in(allowed)
+            for piece in pool_space.space.free_in(allowed)
         ]
         if not free:
             return None
         quarantined_at, block = min(free, key=lambda it: (it[0] is None, it[0] or 0, -it[1].size))
-        size = max(1, block.size // 2) if quarantined_at is None else min(block.size, RESERVE_MAX)
-        return Range(block.stop - size, block.stop)
+        most = max(RESERVE_STEP, pool_space.reserve_given_up) if quarantined_at is None else RESERVE_MAX
+        return Range(block.stop - min(block.size, most), block.stop)
 
     def _in_slice(self, pools: Pools, pool_slice: PoolSlice) -> list[LastResortRange]:
         if pool_slice.ring not in self._rings or not may_have_reserve(pools, pool_slice):

@@ -44,8 +44,9 @@ class BootReserve:
             return
         unused = (*pool_space.space.free_ranges(), *pool_space.space.cooling_ranges())
         eligible = subtract((*unused, *containers), last_resort.both)
-        if pool_space.is_tight and sum(addresses.size for addresses in eligible) < 2 * missing:
+        if pool_space.reserve_given_up and sum(addresses.size for addresses in eligible) < 2 * missing:
             return  # other clients would only take the addresses back
+        pool_space.reserve_given_up = 0
         for block, from_top in self._in_order(pool_slice, eligible, is_unused=not containers):
             size = min(block.size, missing)
             start = block.stop - size if from_top else block.start

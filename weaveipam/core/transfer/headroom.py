@@ -77,7 +77,8 @@ class Headroom:
         if free >= local.settings.watermark_max or (free >= FREE_MIN and owned >= OWNED_MIN):
             return False
         share = self.even_share(pool_slice)
-        if share < EVEN_SHARE_MIN or 2 * owned >= share:
+        # What other clients have taken out of the boot reserve must be replaced.
+        if share < EVEN_SHARE_MIN or 2 * (owned - pool_space.reserve_given_up) >= share:
             return False
         return (
             self.applies_to(pool_slice)

@@ -31,6 +31,8 @@ from weaveipam.core.transfer.sequential_search import SequentialSearches
 from weaveipam.core.transfer.space_query import Search, SpaceQuery
 from weaveipam.core.transfer.waiting_clients import WaitingClient, WaitingClients
 
+RUNNING_OUT = 16
+"""The number of free addresses below which a refill may take addresses out of a donor's quarantine."""
 ATTEMPTS_MAX = 6
 """How many times a search tries to assemble a block."""
 
@@ -266,7 +268,11 @@ class Searches:
         durable = any(client.request.cluster_wide and client.request.durable for client in clients)
         pool, ring = query.pool_slice.pool, query.pool_slice.ring
         # Ask for last-resort addresses only after every donor has had the chance to spare others.
-        is_last_resort = search.rich[owner] <= 0 if need is Need.HEADROOM else search.attempts > 0
+        if need is Need.HEADROOM:
+            is_last_resort = search.rich[owner] <= 0
+        else:
+            free = self._local.pools.spaces[query.pool_slice].space.free_count
+            is_last_resort = search.attempts > 0 and free < RUNNING_OUT
         request = SpaceRequest(
             0, pool, ring, query.within, size, need, durable=durable, is_last_resort=is_last_resort
         )

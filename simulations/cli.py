@@ -37,7 +37,6 @@ from simulations.simulator.stage import UnsupportedError
 from simulations.testbeds.kubernetes.cli import kubernetes
 
 _RANDOM_SEEDS_COUNT = 10**9
-_NAME_COLUMNS = 29
 
 
 def main() -> None:
@@ -171,12 +170,13 @@ def run(  # noqa: PLR0913 - an argument for each option
 @program.command("list")
 def list_scenarios() -> None:
     """List the scenarios, with a short description of each."""
+    width = max(map(len, scenarios.names()))
     for name in scenarios.names():
         scenario = scenarios.load(name)
         missing = scenarios.missing_feature(scenario)
         remark = "" if missing is None else f" (cannot run yet: {missing})"
-        print(f"{name:<{_NAME_COLUMNS}}{scenarios.description_of(scenario)}{remark}")
-    print(f"{SWARM:<{_NAME_COLUMNS}}Random faults, clients and sizes. This is the default of `run`.")
+        print(f"{name:<{width}} {scenarios.description_of(scenario)}{remark}")
+    print(f"{SWARM:<{width}} Random faults, clients and sizes. This is the default of `run`.")
 
 
 program.add_command(bench)

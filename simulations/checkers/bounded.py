@@ -49,12 +49,13 @@ class Bounded:
     """
     Checks the number of runs in each ring against an upper bound, once all faults are over.
 
-    The bound allows two runs per member and pool range, and one run per allocated address. There are two
+    The bound allows two runs per member and pool range, and one run per allocated address. There are three
     further allowances:
 
     - The runs of a permanently lost daemon stay unchanged, including those that it was transferring. Each of
       them counts twice, because it can also split the run of another member.
     - In a pool with `per_node`, the block of each node counts twice for the same reason.
+    - So does each boot reserve, because it never moves.
     """
 
     name = "bounded"
@@ -103,11 +104,12 @@ class Bounded:
         members = {view.identity for view in observed.views.values()}
         # An address that is in use cannot be transferred, so each one may need a run of its own.
         pinned = sum(sum(view.used.values()) + view.lent for view in observed.views.values())
+        reserves = sum(view.boot_reserves for view in observed.views.values())
         for machine, view in observed.views.items():
             for ring, runs in view.rings.items():
                 ranges = range_counts[ring]
                 orphaned = sum(not members.issuperset((run.owner, run.author)) for run in runs)
-                runs_max = 2 * len(members) * (ranges + blocks[ring]) + pinned + 2 * orphaned
+                runs_max = 2 * len(members) * (ranges + blocks[ring]) + pinned + 2 * (orphaned + reserves)
                 if len(runs) > runs_max:
                     yield (
                         f"{machine} has {len(runs)} runs in ring {ring}, but {len(members)} members, "

@@ -190,6 +190,7 @@ def view_of(machine: Machine, rings: tuple[RingId, ...], ended: Iterable[str] = 
         foreign=status.foreign,
         unadopted=status.unprotected,
         lent=status.lent,
+        boot_reserves=sum(pool_use.boot_reserve > 0 for pool_use in counted),
         withheld=sum(pool_use.withheld for pool_use in counted),
         reserved=sum(pool_use.reserved for pool_use in counted),
         pools=pools,

@@ -333,7 +333,9 @@ class Donor:
         best = select(union((*home, *ranges.reserve)))
         if best is None:
             has_given_up = may_give_up and select(home) and last_resort.give_up(pools, pool_slice, 1, ())
-            return self._select_headroom(pool_slice, select, may_give_up=False) if has_given_up else None
+            return select(union((*home, *last_resort.of(pools, pool_slice).both))) if has_given_up else None
+        if ranges.both and not may_give_up and best.size < RESERVE_MAX // 2:
+            return None  # a richer member may have a large block in quarantine
         if sum(part.size for part in meeting(ranges.quarantined, best)) <= best.size * TOLERANCE:
             return best
         wanted, ordinary = min(best.size, RESERVE_MAX), select(union((*home, *ranges.both)))

@@ -681,7 +681,7 @@ DEFECTS = (
         "A restarted elector votes before the others have confirmed its disk.",
         Mutation(RollbackWitness.restore, "now + self._settings.sync_wait_s", "-math.inf"),
         caught_by="configuration",
-        seed=45,
+        seed=66,
         nodes=3,
         faults=("restore",),
     ),

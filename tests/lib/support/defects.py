@@ -803,9 +803,9 @@ DEFECTS = (
         "A daemon that joined late refills only when it runs low, so it cannot fill its node on its own.",
         Mutation(Headroom.is_lacking, "self.applies_to(pool_slice)", "False"),
         caught_by="headroom",
-        seed=6,
+        seed=1,
         scenario="grown-cluster",
-        nodes=8,
+        nodes=12,
     ),
 )
 

@@ -188,13 +188,18 @@ class Replicator:
     # Timers
 
     @property
+    def _nameless_at(self) -> float:
+        """When allocations without a name may be sent. An unconfirmed disk could revive released ones."""
+        return math.inf if self._local.readiness.may_be_outdated else self._outbox.gathers_until
+
+    @property
     def wake_at(self) -> float:
         """When `wake` is next due, in seconds on the monotonic clock."""
         allocations, outbox = self._local.allocations, self._outbox
         if allocations.changed_names and outbox.name_room > 0:
             return -math.inf
         return min(
-            outbox.gathers_until if allocations.changed_durable and outbox.nameless_room > 0 else math.inf,
+            self._nameless_at if allocations.changed_durable and outbox.nameless_room > 0 else math.inf,
             self.recall.wake_at,
             self._replica_set.wake_at,
             self.names.wake_at,
@@ -232,7 +237,7 @@ class Replicator:
         queues = self._queues()
         self.backlog.note_queue(now, is_blocked=any(changed and room <= 0 for changed, room in queues))
         for changed, room in queues:
-            if changed is not changed_names and now < self._outbox.gathers_until:
+            if changed is not changed_names and now < self._nameless_at:
                 continue
             for place in list(islice(changed, max(0, room))):
                 due[place] = changed.pop(place)

@@ -29,7 +29,8 @@ def freed_addresses(before: Pool, after: Pool, draining: Iterable[str] = ()) -> 
     texts = [*chain(*freed.values())]
     if not texts:
         return ""
-    remedy = f"run: weaveipam pool change {after.name} {_format_options(freed)}"
+    options = " ".join(f"{option} {text}" for option, each in freed.items() for text in each)
+    remedy = f"run: weaveipam pool change {after.name} {options}"
     return (
         f"pool {after.name} no longer excludes or reserves {listed(texts)}, so any client can get these "
         f"addresses. If they are still in use, {remedy if len(texts) <= OPTIONS_MAX else 'undo the change'}"
@@ -65,10 +66,6 @@ def _find_freed(
         for option, kept in zip(freed, (excluded, () if "reserve" in cleared else reserved), strict=True):
             freed[option] += format_ranges(family, [it for each in kept for it in meeting(dynamic, each)])
     return freed
-
-
-def _format_options(freed: Mapping[str, list[str]]) -> str:
-    return " ".join(f"{option} {text}" for option, each in freed.items() for text in each)
 
 
 def _excluded(part: PoolRange, cleared: Collection[str]) -> Iterator[Range]:

@@ -1,7 +1,7 @@
 """
 Updates, at startup, the allocations that older releases have stored.
 
-Each allocation shows by itself whether it needs an update, so the store has no version for this. An update
+The fields of an allocation determine whether it is outdated, so the store needs no version number. An update
 that a crash interrupts is repeated, and so is one for the allocations that were made during a downgrade. The
 records keep their format.
 

@@ -111,7 +111,7 @@ class ConfirmDisk:
     """Declares, in place of another member, that the disk is current. That lasts until the next boot."""
 
     by: str = "an operator"
-    """Who has confirmed the disk, for the log."""
+    """The source of the confirmation, which is logged."""
 
 
 Setting: TypeAlias = (

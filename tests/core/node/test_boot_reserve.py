@@ -9,8 +9,10 @@ from typing import Any
 import pytest
 
 from ring.address import Family, Range
-from support.cluster import Cluster, pool
+from support.cluster import Cluster, messages, pool
 from weaveipam.core.protocol import codec
+from weaveipam.core.protocol.messages.identity import WitnessReply
+from weaveipam.core.protocol.messages.names import NameRequest
 from weaveipam.core.protocol.records import ConfirmedBoot, LastResortRange, RecordKey
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release, Want
@@ -249,6 +251,37 @@ def test_a_member_confirms_the_disk_when_the_partition_heals() -> None:
 
     assert isinstance(it.responses[waiting], Allocated)
     assert "disk-confirmed" in it.events("a")
+
+
+def test_members_confirm_a_disk_whose_last_counter_they_have_not_received() -> None:
+    """Once all members have responded, nobody is left who could know more, so the daemon does not wait."""
+    it = formed()
+    it.cut = {"a"}
+    machines(it, "a", 1)
+    it.run(1)
+    boot_alone(it, "a")
+
+    it.cut = set()
+    it.run(6)
+
+    assert "disk-confirmed" in it.events("a")
+
+
+def test_an_unconfirmed_disk_replicates_no_record() -> None:
+    """Its keys may have been released since, and electors that have forgotten that would store them again."""
+    it = formed()
+    machines(it, "a", 1)
+    addresses(it, "a", (Allocate(f"claim-{number}", cluster_wide=True, durable=True) for number in range(6)))
+    it.lose_power("a")
+    it.lose(WitnessReply)
+    it.sent.clear()
+
+    it.start("a")
+    it.run(8)
+
+    assert "disk-confirmed" not in it.events("a")
+    sent = [message for name, send in it.sent if name == "a" for message in messages(send)]
+    assert [] == [message for message in sent if isinstance(message, NameRequest) and message.entries]
 
 
 def test_a_member_exposes_a_snapshot_when_the_partition_heals() -> None:

@@ -17,7 +17,7 @@ reach members that the node has lost contact with.
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from itertools import chain
 from random import Random
 
@@ -146,11 +146,21 @@ class Startup:
 
     def _is_only_member(self) -> bool:
         """Returns whether the cluster has no other node, which could know more than this node's disk."""
+        return next(self._other_nodes(), None) is None
+
+    def _other_nodes(self) -> Iterator[str]:
+        """Yields the names of the other nodes that this node's disk lists as members, with repeats."""
         state, local = self._decisions.acceptor.state, self._manager.local
-        return all(
-            peer.name == local.me.name or local.trust.is_removed(peer) or local.trust.is_closed(peer)
-            for peer in chain(state.electors, state.roster, local.rings.owners)
-        )
+        for peer in chain(state.electors, state.roster, local.rings.owners):
+            if not (
+                peer.name == local.me.name or local.trust.is_removed(peer) or local.trust.is_closed(peer)
+            ):
+                yield peer.name
+
+    def _is_anybody_missing(self) -> bool:
+        """Returns whether a node is not seen alive, which may be a witness that knows a later counter."""
+        alive = {member.peer.name for member in self._gossip.members.alive()}
+        return not alive.issuperset(self._other_nodes())
 
     def _audit(self, now: float) -> list[Step]:
         """Checks a few ring entries and members for memory corruption. It has no timer of its own."""
@@ -217,12 +227,17 @@ class Startup:
             return []
         timeout_s = self._settings.donor_timeout_s if rollback.confirmed else WITNESS_TIMEOUT_S
         has_timed_out = self._synced_at + timeout_s <= now
-        is_confirmed = (rollback.confirmed and rollback.known) or (
-            has_timed_out and rollback.has_any_response
-        )
-        if not is_confirmed:
+        if not (self._have_witnesses_confirmed() or (has_timed_out and rollback.has_any_response)):
             return []
         return [*self.confirm_disk("other members"), *([] if self._manager.serving else self.serve(now))]
+
+    def _have_witnesses_confirmed(self) -> bool:
+        """Returns whether all witnesses have replied, and no other member can know a later counter."""
+        rollback = self._manager.rollback
+        if rollback.confirmed or not self._readiness.may_be_outdated:
+            return rollback.confirmed and rollback.known
+        # No witness has the counter on the disk if the power failed before the daemon had sent it.
+        return rollback.known and not self._is_anybody_missing()
 
     def _serve_alone(self, now: float) -> list[Step]:
         """Starts serving without confirmation, and logs a warning if other daemons are known."""

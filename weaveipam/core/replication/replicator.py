@@ -188,18 +188,13 @@ class Replicator:
     # Timers
 
     @property
-    def _nameless_at(self) -> float:
-        """When allocations without a name may be sent. An unconfirmed disk could revive released ones."""
-        return math.inf if self._local.readiness.may_be_outdated else self._outbox.gathers_until
-
-    @property
     def wake_at(self) -> float:
         """When `wake` is next due, in seconds on the monotonic clock."""
-        allocations, outbox = self._local.allocations, self._outbox
-        if allocations.changed_names and outbox.name_room > 0:
+        outbox, ((changed_names, name_room), (changed_durable, nameless_room)) = self._outbox, self._queues()
+        if changed_names and name_room > 0:
             return -math.inf
         return min(
-            self._nameless_at if allocations.changed_durable and outbox.nameless_room > 0 else math.inf,
+            outbox.gathers_until if changed_durable and nameless_room > 0 else math.inf,
             self.recall.wake_at,
             self._replica_set.wake_at,
             self.names.wake_at,
@@ -223,8 +218,14 @@ class Replicator:
         return [*steps, *self._reconciliation.wake(now)]
 
     def _queues(self) -> tuple[tuple[PlaceQueue, int], ...]:
-        """Returns the queues of changed names and nameless allocations, each with its room in the outbox."""
+        """
+        Returns the queues of changed names and nameless allocations, each with its room in the outbox.
+
+        An unconfirmed disk gets no room, because its records could revive keys that were released since.
+        """
         allocations, outbox = self._local.allocations, self._outbox
+        if self._local.readiness.may_be_outdated:
+            return (allocations.changed_names, 0), (allocations.changed_durable, 0)
         return (allocations.changed_names, outbox.name_room), (
             allocations.changed_durable,
             outbox.nameless_room,
@@ -237,7 +238,7 @@ class Replicator:
         queues = self._queues()
         self.backlog.note_queue(now, is_blocked=any(changed and room <= 0 for changed, room in queues))
         for changed, room in queues:
-            if changed is not changed_names and now < self._nameless_at:
+            if changed is not changed_names and now < self._outbox.gathers_until:
                 continue
             for place in list(islice(changed, max(0, room))):
                 due[place] = changed.pop(place)

@@ -194,10 +194,10 @@ async def test_changes_take_turns(path: Path) -> None:
 
 
 async def test_without_a_file_nothing_changes() -> None:
-    """Without a key ring file, changes are refused, and the message says what is missing."""
+    """If the keys come from Kubernetes, changes are refused, and the message names the right command."""
     node = Node()
     answer = await KeyringEditor(None, node.ask).add(NEW.text)
 
     assert isinstance(answer, Refusal)
-    assert "--keyring FILE" in answer.detail
+    assert "keyring rotate" in answer.detail
     assert [] == node.rings

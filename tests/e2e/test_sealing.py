@@ -102,7 +102,6 @@ def test_a_cluster_gets_its_first_key_and_its_second(start: Start) -> None:
     daemons = [start("a", "plain"), start("b", "plain")]
     for daemon in daemons:
         daemon.wait_ready()
-    assert "gossip is not encrypted" in daemons[0].log.read_text()
     for old, new in (("plain", NEW), (NEW.id, OLD)):
         for daemon in daemons:
             cli(daemon, "add", said=new.text)
@@ -125,8 +124,8 @@ def test_a_cluster_gets_its_first_key_and_its_second(start: Start) -> None:
 
 
 @pytest.mark.parametrize("line", ["plain", OLD.text], ids=["no-key", "key"])
-def test_check_notices_a_missing_key(start: Start, line: str) -> None:
-    """`check` notes unencrypted gossip without failing, and `rotate` rejects a daemon with a key file."""
+def test_check_accepts_any_key_file(start: Start, line: str) -> None:
+    """`plain` in the key file is a choice and no problem, and `rotate` rejects a daemon with a key file."""
     daemons = [start("a", line), start("b", line)]
     for daemon in daemons:
         daemon.wait_ready()
@@ -135,7 +134,6 @@ def test_check_notices_a_missing_key(start: Start, line: str) -> None:
     refused = forks.run("--socket", daemons[0].socket, "keyring", "rotate")
 
     assert (0, "problems  none\n") == (ran.returncode, ran.stdout)
-    assert (line == "plain") == ("accepts unencrypted gossip" in ran.stderr)
     assert (1, True) == (refused.returncode, "Change the key file" in refused.stderr)
 
 

@@ -33,6 +33,7 @@ from weaveipam.system.tasks import in_background
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio(loop_scope="module")]
 
 Clients = tuple[Client, Client]
+JOIN = {"join": ["192.0.2.9:6783"]}
 BORN = [Born(ClusterGenesis(bytes(16), (Peer("node", 1),), ()))]
 
 
@@ -65,7 +66,8 @@ async def sync_once(keys: SharedKeys, client: Client, *, is_member: bool = False
     except ConflictError:
         await keys.sync_once(client, ask, is_member=is_member)
     assert keys.known.is_set()
-    return keys.initial_keyring()
+    assert keys.ring is not None
+    return keys.ring
 
 
 async def test_daemons_that_race_agree_on_one_key(clients: Clients, tmp_path: Path) -> None:
@@ -76,12 +78,12 @@ async def test_daemons_that_race_agree_on_one_key(clients: Clients, tmp_path: Pa
     """
     _, client = clients
     daemons = [start(tmp_path / name) for name in "abcde"]
-    assert not any(PLAIN in keys.initial_keyring().keys or keys.known.is_set() for keys in daemons)
+    assert not any(keys.ring or keys.known.is_set() for keys in daemons)
 
     (ring,) = set(await asyncio.gather(*(sync_once(keys, client) for keys in daemons)))
 
     assert PLAIN not in ring.keys
-    assert ring == start(tmp_path / "c", BORN).initial_keyring()
+    assert ring == start(tmp_path / "c", BORN).ring
     await sync_once(daemons[0], client, is_member=True)
     assert SecretContent(ring) == await KeySecret(client).read()
 
@@ -92,22 +94,56 @@ async def test_a_cluster_without_a_key_stays_so(clients: Clients, tmp_path: Path
     await admin.patch(CONFIG_MAPS, OBJECT, {"data": {"cluster": "c1"}}, NAMESPACE)
     member, secret = start(tmp_path / "old", BORN), KeySecret(client)
 
-    assert UNSEALED == member.initial_keyring() == await sync_once(member, client, is_member=True)
+    assert UNSEALED == member.ring == await sync_once(member, client, is_member=True)
     assert UNSEALED == await sync_once(start(tmp_path / "new"), client)
+    assert UNSEALED == await sync_once(start(tmp_path / "joining", (), **JOIN), client)
     assert SecretContent() == await secret.read()
+    assert ["gossip-unencrypted"] == [problem.kind for problem in member.problems()]
 
     ring = KeyRing((PLAIN, new_key()))
     await secret.write(SecretContent(ring))
     assert ring == await sync_once(member, client, is_member=True)
 
 
-@pytest.mark.parametrize(
-    "flags", [{"create_key": False}, {"join": ["192.0.2.9:6783"]}, {"init": "seeds=node"}]
-)
-async def test_options_that_create_no_key(clients: Clients, tmp_path: Path, flags: dict[str, object]) -> None:
-    """No key is created if the operator has disabled it, or if some hosts may not have the Secret."""
-    assert UNSEALED == await sync_once(start(tmp_path, (), **flags), clients[1])
+@pytest.mark.parametrize("flags", [{}, JOIN, {"init": "seeds=node"}])
+async def test_the_operator_can_decline_a_key(
+    clients: Clients, tmp_path: Path, flags: dict[str, object]
+) -> None:
+    """`create_key = false` creates no key, and that is no problem."""
+    keys = start(tmp_path, (), create_key=False, **flags)
+
+    assert UNSEALED == await sync_once(keys, clients[1])
     assert SecretContent() == await KeySecret(clients[1]).read()
+    assert [] == [*keys.problems()]
+
+
+@pytest.mark.parametrize("flags", [{"init": "seeds=node"}, {"init": "consensus=3", **JOIN}])
+async def test_init_creates_a_key(clients: Clients, tmp_path: Path, flags: dict[str, object]) -> None:
+    """A daemon that may form a cluster creates the key, also if it has peers to join."""
+    ring = await sync_once(start(tmp_path, (), **flags), clients[1])
+
+    assert PLAIN not in ring.keys
+    assert SecretContent(ring, is_proposed=True) == await KeySecret(clients[1]).read()
+
+
+@pytest.mark.parametrize("flags", [JOIN, {"init": "observe"}])
+async def test_a_daemon_that_only_joins_waits_for_the_key(
+    clients: Clients, tmp_path: Path, flags: dict[str, object]
+) -> None:
+    """The cluster exists outside Kubernetes, so the status says how to bring its key."""
+    _, client = clients
+    keys, secret, requests = start(tmp_path, (), **flags), KeySecret(client), list[Any]()
+
+    async def ask(request: object) -> Any:
+        requests.append(request)
+
+    await keys.sync_once(client, ask, is_member=False)
+
+    assert (None, SecretContent()) == (keys.ring, await secret.read())
+    assert "create secret generic weaveipam-gossip --from-file=keyring=keys" in requests[0].reason
+    ring = KeyRing((new_key(),))
+    await secret.write(SecretContent(ring))
+    assert ring == await sync_once(keys, client)
 
 
 @pytest.mark.parametrize("ring", [UNSEALED, KeyRing((new_key(),))], ids=["plain", "sealed"])
@@ -151,13 +187,13 @@ async def test_a_member_reads_the_secret_again_after_a_check(clients: Clients, t
     """A member reads the Secret again after a check, and sends no request until then."""
     _, client = clients
     member, ring = start(tmp_path, BORN, preset="test"), KeyRing((new_key(),))
-    seen: asyncio.Queue[KeyRing] = asyncio.Queue()
+    seen: asyncio.Queue[KeyRing | None] = asyncio.Queue()
     checks = iter((0.0, 0.0, 20.0))
 
     async def ask(request: object) -> Any:
         if not isinstance(request, GetFormationStatus):
             return None
-        seen.put_nowait(member.initial_keyring())
+        seen.put_nowait(member.ring)
         if seen.qsize() == 2:
             await secret.write(SecretContent(ring))
         return FormationStatus(

@@ -30,10 +30,7 @@ def keyring() -> None:
 
     On Kubernetes, rotate replaces the key for the whole cluster. The other subcommands affect only the local
     daemon. To rotate manually, add the new key, use it, and remove the old key, completing each step on all
-    hosts before you start the next.
-
-    Manual rotation requires a key file, so start the daemon with --keyring FILE. In a cluster that is not yet
-    encrypted, the file initially contains the word plain.
+    hosts before you start the next. In a cluster that is not yet encrypted, the old key is called plain.
     """
 
 

@@ -132,6 +132,13 @@ def _ip_version(host: str) -> int | None:
         return None
 
 
+def is_loopback(host: str) -> bool:
+    """Returns whether a host is `localhost` or a loopback address."""
+    return (
+        host.lower() == "localhost" if _ip_version(host) is None else ipaddress.ip_address(host).is_loopback
+    )
+
+
 def _parse_bind(text: str) -> Endpoint:
     return parse_endpoint(text, port_min=0)
 
@@ -229,10 +236,13 @@ class Config:
         None,
         _parse_path,
         "FILE",
-        "File with the keys that encrypt gossip. Default: none, so gossip is not encrypted.",
+        "File with the keys that encrypt gossip. Default: keys in the data directory, or on Kubernetes the "
+        "keys in a Secret.",
     )
     create_key: bool = switch(
-        "On Kubernetes, generate an encryption key for a new cluster. Default: on.", default=True
+        "Generate an encryption key for a new cluster, or wait for one. Off means that gossip is not "
+        "encrypted unless a key is provided. Default: on.",
+        default=True,
     )
     wait_for_api_server: bool = switch(
         "Make new pods wait until their metadata is available from the API server. Default: off."
@@ -288,6 +298,15 @@ class Config:
     def cni_socket(self) -> Path:
         """The path of the socket for CNI calls."""
         return self.socket.with_name(CNI_SOCKET_NAME)
+
+    @property
+    def is_loopback_only(self) -> bool:
+        """Whether only daemons on this host can reach the gossip port."""
+        return is_loopback(self.bind.host) and (self.advertise is None or is_loopback(self.advertise.host))
+
+    def forms_alone(self, endpoint: Endpoint) -> bool:
+        """Returns whether the daemon at `endpoint` forms a cluster alone, and has no peer to join."""
+        return self.init.is_alone(self.name) and {*self.join} <= {endpoint}
 
     def settings(self, endpoint: Endpoint) -> NodeSettings:
         """Returns the settings for the core's `Node`. `endpoint` is where peers can reach the daemon."""
@@ -477,7 +496,7 @@ class _ConfigParser:
         )
         if is_only_seed and self._options["name"].source == "default":
             return Init((name,))  # the host name may have gained or lost its domain
-        if init is not None and init not in {Init((name,)), Init(consensus=1)} and not can_find_peers:
+        if init is not None and not init.is_alone(name) and not can_find_peers:
             others = " or ".join(seed for seed in init.seeds if seed != name) or "a member of the cluster"
             if init.consensus:
                 others = "another of those daemons"

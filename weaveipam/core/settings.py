@@ -35,6 +35,8 @@ class NodeSettings:
     wire: codec.Wire = codec.WIRE
     """The protocol versions of this release. The simulator overrides them to test upgrades."""
     keyring: KeyRing = UNSEALED
+    has_key: bool = True
+    """If false, `keyring` is a placeholder, and the node joins or forms no cluster until `SetKeyring`."""
     session: bytes = b""
     """Eight random bytes that are regenerated at every start. May be empty if encryption is never enabled."""
     waits_for: str = ""

@@ -14,7 +14,15 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from weaveipam.core.protocol.keyring import KEY_BYTES, Key, KeyRing, format_keyring, parse_key, parse_keyring
+from weaveipam.core.protocol.keyring import (
+    KEY_BYTES,
+    UNSEALED,
+    Key,
+    KeyRing,
+    format_keyring,
+    parse_key,
+    parse_keyring,
+)
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal, Response
 from weaveipam.core.protocol.requests.settings import SetKeyring
 from weaveipam.core.protocol.text import decode_text
@@ -25,6 +33,8 @@ FILE_BYTES_MAX = 1 << 16
 """The most bytes that are read from the file. A full key ring with a page of comments is far smaller."""
 COPY_NAME = "kubernetes-keys"
 """The file in the data directory in which a daemon caches the keys that it got from Kubernetes."""
+UNENCRYPTED = "Unencrypted gossip is accepted, so any host that reaches a daemon can take its addresses"
+"""The summary of the finding `gossip-unencrypted`."""
 _WORLD_PERMISSIONS = 0o007
 
 
@@ -81,18 +91,28 @@ class KeyringEditor:
     Changes a running daemon's key ring, one change at a time: first in the file, and then in the node.
 
     Args:
-        file: The key ring file. If it is None, the daemon has no key ring and all changes are rejected.
+        file: The key ring file. If it is None, the keys come from Kubernetes and all changes are rejected.
         ask: Sends requests to the node.
+        ring: The keys with which the node starts, or None if it waits for them.
     """
 
-    def __init__(self, file: KeyringFile | None, ask: Ask) -> None:
+    def __init__(self, file: KeyringFile | None, ask: Ask, ring: KeyRing | None = None) -> None:
+        self.ring = ring
+        """The keys that the node uses, or None while it waits for them."""
+        self.on_change: Callable[[], None] = lambda: None
+        """Called when the keys from the file are about to take effect."""
         self._file = file
         self._ask = ask
         self._lock = asyncio.Lock()
 
+    @property
+    def has_file(self) -> bool:
+        """Whether the key file exists, or has existed and provided the keys in use."""
+        return self._file is not None and (self.ring not in {None, UNSEALED} or self._file.path.exists())
+
     def ids(self) -> tuple[str, ...]:
         """
-        Returns the IDs of the keys in the file, or an empty tuple if the daemon has no key ring.
+        Returns the IDs of the keys in the file, or an empty tuple if the keys come from Kubernetes.
 
         Raises:
             ConfigError: `KeyringFile.read` has failed.
@@ -101,7 +121,11 @@ class KeyringEditor:
 
     async def add(self, line: str) -> Response:
         """Adds a key to the accepted keys. `line` has the format of a line in the key ring file."""
-        return await self._change(lambda ring: ring.adding(parse_key(line.partition("#")[0].strip())))
+        try:
+            key = parse_key(line.partition("#")[0].strip())
+        except ConfigError as error:
+            return Refusal(Reason.INVALID, str(error))
+        return await self._change(lambda ring: ring.adding(key), first=KeyRing((key,)))
 
     async def use(self, key_id: str) -> Response:
         """Encrypts outgoing packets with this key, which must already be in the key ring."""
@@ -115,21 +139,26 @@ class KeyringEditor:
         """Rereads the file, and applies its keys to the node."""
         return await self._change(lambda ring: ring)
 
-    async def _change(self, change: Callable[[KeyRing], KeyRing]) -> Response:
+    async def _change(self, change: Callable[[KeyRing], KeyRing], first: KeyRing | None = None) -> Response:
+        """Applies `change` to the keys. A daemon that has none yet takes the keys `first` instead."""
         if self._file is None:
-            detail = (
-                "this daemon has no key ring. Start it with --keyring FILE. "
-                "On Kubernetes, run weaveipam keyring rotate instead"
-            )
+            detail = "this daemon gets its keys from Kubernetes. Run weaveipam keyring rotate instead"
             return Refusal(Reason.INVALID, detail)
         async with self._lock:
             try:
-                before = self._file.read()
-                after = change(before)
+                before = self._file.read() if self.has_file else self.ring
+                after = first if before is None else change(before)
+                if after is None:
+                    return Refusal(
+                        Reason.INVALID, f"this daemon has no key yet. Copy it to {self._file.path}"
+                    )
                 if after != before:
                     self._file.write(after)
             except ConfigError as error:
                 return Refusal(Reason.INVALID, str(error))
+            if self.has_file:
+                self.on_change()
+            self.ring = after
             return await self._ask(SetKeyring(after))
 
 

@@ -30,8 +30,8 @@ from weaveipam.config.config import Config
 from weaveipam.core.gossip.seal import SESSION_BYTES
 from weaveipam.core.node.former_member import StateMachine, restore
 from weaveipam.core.protocol.effects import Level, Report, Restart
-from weaveipam.core.protocol.findings import Problem
-from weaveipam.core.protocol.keyring import PLAIN, UNSEALED, KeyRing
+from weaveipam.core.protocol.findings import GOSSIP_UNENCRYPTED, Problem
+from weaveipam.core.protocol.keyring import KeyRing
 from weaveipam.core.protocol.notifications import (
     DecisionsApplied,
     InspectionRequested,
@@ -40,16 +40,17 @@ from weaveipam.core.protocol.notifications import (
     Notification,
     Ready,
 )
-from weaveipam.core.protocol.records import Born, Left, Record
-from weaveipam.core.protocol.requests import Ask, Refusal
+from weaveipam.core.protocol.records import Record, has_had_cluster
+from weaveipam.core.protocol.requests import Ask, Refusal, Request, Response
 from weaveipam.core.protocol.requests.remote import ClaimsRequested
 from weaveipam.core.settings import NodeSettings
 from weaveipam.daemon.check.findings import Findings
 from weaveipam.daemon.check.network import Inspector
 from weaveipam.daemon.claims import ClaimWorker
 from weaveipam.daemon.driver import Driver
+from weaveipam.daemon.file_keys import FileKeys
 from weaveipam.daemon.garbage_collector import short_collections
-from weaveipam.daemon.keyring import KeyringEditor, KeyringFile
+from weaveipam.daemon.keyring import KeyringEditor, new_key
 from weaveipam.daemon.kubernetes import set_aside
 from weaveipam.daemon.kubernetes.leftover import LeftoverCheck
 from weaveipam.daemon.kubernetes.node_watch import with_stored_node
@@ -147,9 +148,6 @@ class _Process(NamedTuple):
     notifier: Notifier
     supervisor: Supervisor
     losses: LossLog
-    key_file: KeyringFile | None
-    keyring: KeyRing
-    """The content of `key_file` at startup."""
 
 
 class _Stored(NamedTuple):
@@ -170,7 +168,7 @@ class _Components(NamedTuple):
     advertised: AdvertisedEndpoint
     reloader: Reloader
     editor: KeyringEditor
-    keys: SharedKeys | None
+    keys: SharedKeys | FileKeys
     inspector: Inspector
     claims: ClaimWorker
     guard: Guard
@@ -190,8 +188,7 @@ async def _run(config: Config, read: ReadConfig, lock: DaemonLock, reporter: Rep
 
 
 def _prepare_process(config: Config, reporter: Reporter, supervisor: Supervisor) -> _Process:
-    """Installs the signal handlers, and reads the key ring."""
-    key_file = None if config.keyring is None else KeyringFile(config.keyring)
+    """Installs the signal handlers."""
     return _Process(
         reporter=reporter,
         stop_signal=_signal_event(signal.SIGTERM, signal.SIGINT),
@@ -199,8 +196,6 @@ def _prepare_process(config: Config, reporter: Reporter, supervisor: Supervisor)
         notifier=Notifier(os.environ),
         supervisor=supervisor,
         losses=LossLog(config.data_dir / STORE_NAME),
-        key_file=key_file,
-        keyring=UNSEALED if key_file is None else key_file.read(),
     )
 
 
@@ -210,9 +205,11 @@ async def _create_components(
     """Opens the gossip sockets, restores the node, and connects it to a driver that does not run yet."""
     config, opened, reporter = stored.config, stored.opened, process.reporter
     host = _Host(" ".join(read_boot(config.socket.parent).marks.values()), asyncio.get_running_loop().time)
-    keys = None
-    if config.kubernetes and process.key_file is None:
-        keys = SharedKeys(config, opened.records, reporter)
+
+    async def ask_node(request: Request) -> Response:
+        return await driver.ask(request)  # the driver needs the keys, so it is created after them
+
+    keys, editor = _open_keys(config, opened.records, ask_node, reporter)
     inspector = Inspector(config.socket, on_kubernetes=bool(config.kubernetes))
     claims, guard = ClaimWorker(), Guard(config.data_dir)
     inbox = Inbox()
@@ -223,20 +220,29 @@ async def _create_components(
         identity = identity_record(records)
         assert identity is not None, "a node that restarts has stored its next identity"
         settings = with_stored_node(reloader.running.settings(advertised.endpoint), config.data_dir)
-        return _restore_node(identity.peer, settings, restart.keyring, records, host)
+        keyring = None if keys.ring is None else restart.keyring
+        return _restore_node(identity.peer, settings, keyring, records, host)
 
     settings = guard.with_holds(with_stored_node(config.settings(advertised.endpoint), config.data_dir))
-    keyring = process.keyring if keys is None else keys.initial_keyring()
-    node = _restore_node(stored.me, settings, keyring, opened.records, host)
+    node = _restore_node(stored.me, settings, keys.ring, opened.records, host)
     history = stack.enter_context(contextlib.closing(Historian(config, reporter)))
     driver = Driver(node, opened.store, transport, reporter, inbox, rebuild, history)
     driver.on_notification = partial(_dispatch, process.notifier, reporter, inspector, keys, claims, guard)
-    _log_start(stored.me, advertised, keyring, reporter)
+    _log_start(stored.me, advertised, keys, reporter)
     ask = partial(ask_in_pages, driver.ask)
-    editor = KeyringEditor(process.key_file, driver.ask)
     reloader = Reloader(config, stored.read, ask, editor, reporter)
     reloader.on_change = partial(_apply_reloaded_options, reporter, advertised)
     return _Components(driver, ask, transport, advertised, reloader, editor, keys, inspector, claims, guard)
+
+
+def _open_keys(
+    config: Config, records: Sequence[Record], ask: Ask, reporter: Reporter
+) -> tuple[SharedKeys | FileKeys, KeyringEditor]:
+    """Returns the source of the encryption keys, and the editor that serves `weaveipam keyring`."""
+    if config.kubernetes and config.keyring is None:
+        return SharedKeys(config, records, reporter), KeyringEditor(None, ask)
+    keys = FileKeys(config, records, ask, reporter)
+    return keys, keys.editor
 
 
 async def _start_backend(
@@ -244,8 +250,9 @@ async def _start_backend(
 ) -> Backend:
     """Starts the Kubernetes components, and returns everything that the listeners need to serve clients."""
     driver, ask, reloader = components.driver, components.ask, components.reloader
+    shared_keys = components.keys if isinstance(components.keys, SharedKeys) else None
     kubernetes = await start_kubernetes(
-        stack, reloader, ask, process.reporter, components.advertised, components.keys
+        stack, reloader, ask, process.reporter, components.advertised, shared_keys
     )
     driver.on_revision = kubernetes.note_revision
     driver.on_losses = process.losses.add
@@ -262,6 +269,7 @@ def _finding_sources(
     """Lists the functions that return this daemon's current findings. They run in the event loop."""
     return [
         kubernetes.findings,
+        components.keys.problems,
         process.losses.problems,
         components.guard.problems,
         process.supervisor.problems,
@@ -271,8 +279,9 @@ def _finding_sources(
 def _background_tasks(process: _Process, components: _Components, backend: Backend) -> dict[str, Work]:
     """Lists the tasks that run for as long as the driver does, by name. Each is restarted if it fails."""
     advertised, transport, ask = components.advertised, components.transport, components.ask
-    return {
-        "reload": partial(_reload_on_signal, components.reloader, process.reload_signal),
+    keys, reloader = components.keys, components.reloader
+    tasks: dict[str, Work] = {
+        "reload": partial(_reload_on_signal, reloader, process.reload_signal),
         "restored claims": partial(components.claims.run, backend.ask),
         "previous cluster": partial(components.guard.run, ask),
         "watchdog": partial(feed_watchdog, process.notifier),
@@ -280,6 +289,9 @@ def _background_tasks(process: _Process, components: _Components, backend: Backe
         "endpoint": partial(keep_endpoint_current, advertised, transport, ask, process.reporter),
         "inspector": partial(components.inspector.run, ask, backend.findings.complete),
     }
+    if isinstance(keys, FileKeys):
+        tasks["key file"] = partial(keys.obtain, lambda: reloader.running)
+    return tasks
 
 
 async def _serve(
@@ -305,9 +317,13 @@ async def _serve(
         await backend.kubernetes.election.hand_over()
 
 
-def _log_start(me: Peer, advertised: AdvertisedEndpoint, keyring: KeyRing, reporter: Reporter) -> None:
+def _log_start(
+    me: Peer, advertised: AdvertisedEndpoint, keys: SharedKeys | FileKeys, reporter: Reporter
+) -> None:
     reporter(Report.info("starting", identity=str(me), endpoint=str(advertised.endpoint)))
-    _warn_if_unencrypted(keyring, reporter)
+    for problem in keys.problems():
+        if problem.kind == GOSSIP_UNENCRYPTED:
+            reporter(Report.warning("unsealed", detail=problem.detail))
 
 
 def _announce_stop(notifier: Notifier, reporter: Reporter) -> None:
@@ -391,8 +407,7 @@ def _check_pools(config: Config, records: Sequence[Record], reporter: Reporter) 
     """Logs invalid pools, or raises WrongPoolsError if the daemon might form a new cluster with them."""
     if not config.pool_problems:
         return
-    # These records show that the daemon has belonged to a cluster, so it will not form one.
-    if not any(isinstance(record, Born | Left) for record in records):
+    if not has_had_cluster(records):
         raise WrongPoolsError("\n".join(config.pool_problems))
     detail = f"{'; '.join(config.pool_problems)}. The daemon serves the pools of its cluster"
     reporter(Report.error("pools-invalid", detail=detail))
@@ -415,13 +430,21 @@ class _Host(NamedTuple):
 
 
 def _restore_node(
-    me: Peer, settings: NodeSettings, keyring: KeyRing, records: Sequence[Record], host: _Host
+    me: Peer, settings: NodeSettings, keyring: KeyRing | None, records: Sequence[Record], host: _Host
 ) -> StateMachine:
-    """Restores the node from the stored records, with a new random session for its packets."""
+    """
+    Restores the node from the stored records, with a new random session for its packets.
+
+    If `keyring` is None, the keys are still unknown, and a random key makes the node reject all packets.
+    """
     now = host.clock()
     allocation = replace(settings.allocation, clock_offset_s=time.time() - now, boot=host.boot)
     settings = replace(
-        settings, allocation=allocation, keyring=keyring, session=secrets.token_bytes(SESSION_BYTES)
+        settings,
+        allocation=allocation,
+        keyring=keyring or KeyRing((new_key(),)),
+        has_key=keyring is not None,
+        session=secrets.token_bytes(SESSION_BYTES),
     )
     with long_lived_objects():
         return restore(me, settings, Random(secrets.randbits(256)), records, now)
@@ -463,28 +486,11 @@ def _apply_reloaded_options(reporter: Reporter, advertised: AdvertisedEndpoint, 
     reporter.level = Level[running.log_level.upper()]
 
 
-def _warn_if_unencrypted(keyring: KeyRing, reporter: Reporter) -> None:
-    """Logs a warning if the daemon accepts unencrypted packets, with which any host can alter its state."""
-    if keyring.used == PLAIN:
-        detail = (
-            "gossip is not encrypted: any host that reaches this daemon can change the owners of addresses. "
-            "Create a key with weaveipam keyring generate, and start all daemons with the same --keyring "
-            "FILE. On Kubernetes, run weaveipam keyring rotate instead"
-        )
-        reporter(Report.warning("unsealed", detail=detail))
-    elif PLAIN in keyring.keys:
-        detail = (
-            "unencrypted packets are accepted too. Remove `plain` from the key ring once all daemons "
-            "encrypt their packets"
-        )
-        reporter(Report.warning("unsealed", detail=detail))
-
-
 def _dispatch(
     notifier: Notifier,
     reporter: Reporter,
     inspector: Inspector,
-    keys: SharedKeys | None,
+    keys: SharedKeys | FileKeys,
     claims: ClaimWorker,
     guard: Guard,
     notification: Notification,
@@ -501,7 +507,7 @@ def _dispatch(
             inspector.schedule(notification.inspection)
         case ClaimsRequested():
             claims.submit(notification)
-        case KeyMismatch() if keys is not None:
+        case KeyMismatch() if isinstance(keys, SharedKeys):
             keys.read_soon()
         case _:
             pass

@@ -27,6 +27,7 @@ from weaveipam.core.protocol.requests.allocation import GetAllocations
 from weaveipam.core.protocol.requests.pools import PoolList
 from weaveipam.core.protocol.requests.status import GetRing
 from weaveipam.core.protocol.values import RingId
+from weaveipam.daemon.file_keys import KEYS_NAME
 from weaveipam.daemon.http.application import QUERIES_BY_PATH
 from weaveipam.daemon.http.config import config_document
 from weaveipam.daemon.http.documents import Document, response_document
@@ -101,6 +102,7 @@ def _ask(node: StateMachine, request: Request) -> Response:
 
 def _read_keyring(config: Config) -> KeyRing:
     try:
-        return KeyringFile(config.keyring or config.data_dir / COPY_NAME).read()
+        default = config.data_dir / (COPY_NAME if config.kubernetes else KEYS_NAME)
+        return KeyringFile(config.keyring or default).read()
     except ConfigError:
         return UNSEALED

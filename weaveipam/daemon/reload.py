@@ -144,7 +144,7 @@ class Reloader:
         reload_plan = await asyncio.to_thread(plan, running, new_config, await self.current_pools())
         options = option_differences(running, new_config, (*reload_plan.applied, *reload_plan.restart))
         applied = reload_plan.applied
-        if running.keyring is not None and "keyring" not in reload_plan.restart:
+        if self._editor.has_file and "keyring" not in reload_plan.restart:
             used, stored = _key_ids(await self._ask(GetKeyring())), await asyncio.to_thread(self._editor.ids)
             if used != stored:
                 applied += ("keyring",)
@@ -184,7 +184,7 @@ class Reloader:
 
     async def _reload_keys(self, reload_plan: ReloadPlan) -> tuple[str, ...]:
         """Reloads the key ring file. Returns `("keyring",)` if the keys have changed, and otherwise `()`."""
-        if self.running.keyring is None or "keyring" in reload_plan.restart:
+        if not self._editor.has_file or "keyring" in reload_plan.restart:
             return ()
         before = await self._ask(GetKeyring())
         after = await self._editor.reload()

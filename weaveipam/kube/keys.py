@@ -53,7 +53,9 @@ class Role(Enum):
     BEGINNER = auto()
     """No cluster is known to exist, so the daemon may propose a key for a new one."""
     JOINER = auto()
-    """The daemon is waiting to join a cluster, and does not choose a key."""
+    """The daemon is waiting to join the cluster that the ConfigMap names, and does not choose a key."""
+    OUTSIDER = auto()
+    """The ConfigMap names no cluster, but the daemon's options forbid it to choose a key."""
 
 
 def to_write(shared: SecretContent, own: KeyRing | None, role: Role, new_key: Key) -> SecretContent | None:

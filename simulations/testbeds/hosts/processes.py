@@ -115,6 +115,8 @@ class DaemonPlan:
     preset: str = "test"
     keyring: Path | None = None
     """The file with the encryption keys, or None to leave gossip unencrypted."""
+    has_default_key: bool = False
+    """Whether a daemon without `keyring` generates a key or waits for one, as it does by default."""
     config: Path | None = None
     """An optional configuration file for all other settings."""
 
@@ -138,7 +140,11 @@ class DaemonPlan:
             options["--keyring"] = str(self.keyring)
         if self.config is not None:
             options["--config"] = str(self.config)
-        command = [*WEAVEIPAM, "agent"]
+        command = [
+            *WEAVEIPAM,
+            "agent",
+            *(() if self.keyring or self.has_default_key else ("--no-create-key",)),
+        ]
         for option, value in options.items():
             command += [option, value]
         for endpoint in self.join:

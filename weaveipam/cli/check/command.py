@@ -79,8 +79,8 @@ def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> Non
     as pod traffic. The command prints a matrix of the round-trip times, and the problems of all daemons.
     With --wait, a node that does not run weaveipam routes is a problem too, because it is untested.
 
-    Notices on standard error warn you if gossip is not encrypted, or if the configuration file differs from
-    the cluster's pools. They do not affect the exit status.
+    A notice on standard error tells you if the configuration file differs from the cluster's pools. It does
+    not affect the exit status.
     """
     problems: list[ClusterProblem] = []
     response: responses.ClusterCheck = {"members": [], "unanswered": []}

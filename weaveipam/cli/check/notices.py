@@ -1,4 +1,4 @@
-"""The notices that `weaveipam check` prints about settings that are risky, but may be intentional."""
+"""The notices that `weaveipam check` prints about differences that may be intentional."""
 
 from __future__ import annotations
 
@@ -12,10 +12,6 @@ from weaveipam.core.protocol.wording import listed
 if TYPE_CHECKING:
     from weaveipam.client import responses
 
-UNENCRYPTED_NOTICE = (
-    "this daemon accepts unencrypted gossip, so any host that can reach it can change the ownership of "
-    "addresses. On Kubernetes, run weaveipam keyring rotate. Elsewhere, see weaveipam keyring --help"
-)
 _HOST_ADVICE = "See weaveipam reload --dry-run. Edit the file, or apply it with weaveipam reload"
 _KUBERNETES_ADVICE = (
     "The controller applies changes to the file, and keeps other edits. See kubectl describe weavepools. "
@@ -25,8 +21,6 @@ _KUBERNETES_ADVICE = (
 
 def notices() -> Iterator[str]:
     """Yields the text of each notice that applies to the daemon."""
-    if not ask(api.STATUS)["sealed"]:
-        yield UNENCRYPTED_NOTICE
     if differing := _differing_pools():
         on_kubernetes = ask(api.CONFIG)["options"]["kubernetes"]["value"]
         yield (

@@ -10,6 +10,9 @@ Daemons that formed a cluster would form a second one if they all lost their dis
 *greet* (contact) the founding members that are missing, and a daemon sends an inquiry to every member that
 greets it. A daemon *listens* for a few seconds after its start, and after each greeting that may come from
 its own cluster. It neither votes nor forms a cluster during that time.
+
+A daemon that has lost its disk has usually lost the encryption key too, and cannot read such a greeting. So
+while it has no key, or only a newly generated one, every packet that it cannot decrypt makes it listen.
 """
 
 from __future__ import annotations
@@ -41,6 +44,8 @@ The average number of members that greet a missing founder in each round, so tha
 
 It is also the maximum number of greeting members that the founder remembers.
 """
+UNDECRYPTED_LISTENS = 10
+"""How many times longer than usual a daemon listens after a packet that it could not decrypt."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,6 +63,8 @@ class InitOptions:
     """
     The reason to report while the daemon waits for a cluster. If empty, the daemon determines the reason.
     """
+    has_key: bool = True
+    """Whether the daemon has encryption keys. Without them, it contacts nobody and forms no cluster."""
 
 
 class Formation:
@@ -85,6 +92,10 @@ class Formation:
         """The externally supplied reason why this daemon waits; empty if there is none."""
         self._has_reported_options = False
         """Whether a daemon with different bootstrap options has already been reported."""
+        self.has_key = options.has_key
+        self._is_key_proposed = False
+        self.undecrypted_from: Endpoint | None = None
+        """The source of the last undecryptable packet, while this daemon may lack its cluster's key."""
         self._inquire_at = now
         self._listen_until = -math.inf
         """When this daemon stops listening for an existing cluster; `-math.inf` once it has stopped."""
@@ -144,6 +155,21 @@ class Formation:
             case Join():
                 pass  # handled by the node
 
+    def set_key(self, now: float, *, is_proposed: bool) -> None:
+        """Records that the daemon has keys now. `is_proposed` is as in `SetKeyring`."""
+        if not self.has_key and self._inquire_at < math.inf:
+            self._inquire_at = now
+        self.has_key, self._is_key_proposed = True, is_proposed
+        if self.undecrypted_from is not None and not is_proposed:
+            self.undecrypted_from, self._listen_until = None, -math.inf
+            self._listen(now, self._listen_s)
+
+    def hear_undecrypted(self, source: Endpoint, now: float) -> None:
+        """Handles a packet with another key, which may come from a cluster to which this daemon belongs."""
+        if self._inquire_at < math.inf and (self._is_key_proposed or not self.has_key):
+            self.undecrypted_from = source
+            self._listen(now, UNDECRYPTED_LISTENS * self._listen_s)
+
     def _change_init(self, init: Init, now: float) -> None:
         """Restarts the bootstrap with a different method, unless the daemon already belongs to a cluster."""
         if init == self._options.init or self._inquire_at == math.inf:
@@ -189,6 +215,8 @@ class Formation:
     @property
     def _inquiry_endpoints(self) -> tuple[Endpoint, ...]:
         """The endpoints to which inquiries are sent."""
+        if not self.has_key:
+            return ()
         return tuple(dict.fromkeys((*self.endpoints(), *self._greeters)))
 
     def endpoints_to_greet(self, listening: frozenset[Endpoint]) -> set[Endpoint]:
@@ -338,6 +366,7 @@ class Formation:
         """Casts or updates this daemon's vote if possible, persists it, and sends it to the other voters."""
         if (
             not self._options.init.consensus
+            or not self.has_key
             or self.is_listening
             or self.refused
             or self._why_no_vote()
@@ -424,14 +453,14 @@ class Formation:
     @property
     def _forms_alone(self) -> bool:
         """Whether this daemon is configured to form a cluster without any other daemon."""
-        return self._options.init in {Init((self._me.name,)), Init(consensus=1)}
+        return self._options.init.is_alone(self._me.name)
 
     def decide(self, now: float) -> ClusterGenesis | None:
         """Returns the genesis of a new cluster if this daemon may form one now, and otherwise None."""
         if self._is_first:
             return self._seeds.new_genesis()
         self._end_listening(now)
-        if self.is_listening or self.refused:
+        if self.is_listening or self.refused or not self.has_key:
             return None
         if not self._options.init.consensus:
             return self._seeds.decide([*self._other_join_endpoints, *self._greeters])
@@ -448,6 +477,7 @@ class Formation:
         return (
             self.refused
             or self._describe_greeter()
+            or self._describe_other_key()
             or self._wait_reason
             or self._bootstrap_status() + self._others.describe_unresponsive(self.endpoints())
         )
@@ -458,6 +488,15 @@ class Formation:
         return (
             f"a member of a cluster at {self._last_greeter} has contacted this daemon, which is asking "
             "whether it belongs to that cluster; if this persists, open the member's port in firewalls"
+        )
+
+    def _describe_other_key(self) -> str:
+        if not (self._is_key_proposed and self.undecrypted_from and self.is_listening):
+            return ""
+        return (
+            f"a daemon at {self.undecrypted_from.host} does not use the newly generated encryption key, and "
+            "may belong to an existing cluster; if so, put that cluster's key into the Secret "
+            "weaveipam-gossip, and otherwise stop that daemon or give it the new key"
         )
 
     def _bootstrap_status(self) -> str:

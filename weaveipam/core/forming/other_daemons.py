@@ -32,6 +32,10 @@ class Init(NamedTuple):
     consensus: int = 0
     """The number of daemons that elect a founder, including this daemon; 0 if there is no election."""
 
+    def is_alone(self, name: str) -> bool:
+        """Returns whether the daemon with this name forms a cluster without any other daemon."""
+        return self in {Init((name,)), Init(consensus=1)}
+
     def __str__(self) -> str:
         if self == JOIN_ONLY:
             return "observe"

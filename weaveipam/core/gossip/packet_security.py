@@ -34,6 +34,14 @@ _KEY_MISMATCH_EVENTS: Final = frozenset({"unsealed-packet", "unknown-key"})
 """The events that a legitimate daemon causes if its keys differ from this daemon's."""
 
 
+def is_key_mismatch(error: PeerError) -> bool:
+    """Returns whether a packet was rejected because its sender has other keys, or reports that it has."""
+    return isinstance(error, RejectedPacketError) and error.event in {
+        *_KEY_MISMATCH_EVENTS,
+        "refused-by-peer",
+    }
+
+
 class PacketSecurity(Seal):
     """A `Seal` that also reports rejected packets and tracks key rotations. It takes the same arguments."""
 
@@ -52,21 +60,23 @@ class PacketSecurity(Seal):
         """Whether all packets must be encrypted, in both directions."""
         return all(key.secret for key in self.ring.keys)
 
-    def reject(self, error: PeerError, source: Endpoint, now: float) -> tuple[Effect, ...]:
+    def reject(
+        self, error: PeerError, source: Endpoint, now: float, *, may_respond: bool = True
+    ) -> tuple[Effect, ...]:
         """
         Returns the effects for a packet that could not be decrypted or decoded.
 
-        They log the error and close the connection. If the keys differ, they also notify the daemon and may
-        send a notice to the peer.
+        They log the error and close the connection. If the keys differ, they also notify the daemon, and
+        send a notice to the peer if `may_respond` is true and the rate limit allows it.
         """
         event = error.event if isinstance(error, RejectedPacketError) else "bad-packet"
         report = Report(self._level(event, now), event, (("source", str(source)), ("why", str(error))))
+        if not is_key_mismatch(error):
+            return report, HangUp(source)
         if event == "refused-by-peer":
             self.last_notice = f"{source}: {error}"
-        elif event not in _KEY_MISMATCH_EVENTS:
-            return report, HangUp(source)
         effects = report, Notify(KeyMismatch()), HangUp(source)
-        if event not in _KEY_MISMATCH_EVENTS or now < self._notice_at:
+        if event not in _KEY_MISMATCH_EVENTS or not may_respond or now < self._notice_at:
             return effects
         self._notice_at = now + NOTICE_INTERVAL_S
         return *effects, Send(source, notice(self.ring), Channel.DATAGRAM)

@@ -32,6 +32,7 @@ def init_options(settings: NodeSettings) -> InitOptions:
         init=Init(settings.seeds, settings.consensus),
         pools=settings.pools,
         waits_for=settings.waits_for,
+        has_key=settings.has_key,
     )
 
 

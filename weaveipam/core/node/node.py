@@ -48,7 +48,7 @@ from weaveipam.core.decisions.member import DecisionMember
 from weaveipam.core.forming.formation import Formation
 from weaveipam.core.forming.waiting_reasons import WaitingReasons
 from weaveipam.core.gossip.gossip import Digest, Gossip
-from weaveipam.core.gossip.packet_security import PacketSecurity
+from weaveipam.core.gossip.packet_security import PacketSecurity, is_key_mismatch
 from weaveipam.core.node.anti_entropy import AntiEntropy
 from weaveipam.core.node.catch_up import CatchUp, RetryableRequest
 from weaveipam.core.node.decision_follower import DecisionFollower
@@ -254,7 +254,9 @@ class Node:
         except codec.VersionError as error:
             return self._packets.handle_unsupported(error.header, now)
         except PeerError as error:
-            return self._security.reject(error, source, now)
+            if is_key_mismatch(error):
+                self._formation.hear_undecrypted(source, now)
+            return self._security.reject(error, source, now, may_respond=self._formation.has_key)
         if header.sender == self.me:
             return self._finish(self._receive_from_own_identity(header, messages, now), now)
         if not self._joiner.is_same_cluster(header):
@@ -463,6 +465,7 @@ class Node:
         if isinstance(request, SetKeyring):
             names = (member.name for member in self._gossip.members.identities())
             steps += self._security.change(request.ring, names)
+            self._formation.set_key(now, is_proposed=request.is_proposed)
             return [*steps, Reply(request_id, self._queries.respond(GetKeyring(), now))]
         if isinstance(request, SetEndpoint):
             self._formation.set_endpoint(request.endpoint)

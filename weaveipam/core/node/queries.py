@@ -494,6 +494,7 @@ class Queries:
             unformed_peers,
             self._checked_at,
             is_listening,
+            self._formation.undecrypted_from,
         )
 
     def _state(self, now: float) -> tuple[str, str]:

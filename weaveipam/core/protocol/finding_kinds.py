@@ -39,7 +39,7 @@ _NAMES = {
     Kind("cluster", "critical"): "ring-unsound accounts-wrong",
     Kind("cluster", "warning"): """
         identity-left-over not-voting foreign pod-gone unreplicated restore-unfinished different-preset
-        different-keys allocation-unconfirmed reserved-address-in-use disk-unconfirmed
+        different-keys allocation-unconfirmed reserved-address-in-use disk-unconfirmed gossip-unencrypted
     """,
     Kind("cluster", "info"): "different-version",
     Kind("data", "critical", "WeaveipamDataMayBeLost"): """

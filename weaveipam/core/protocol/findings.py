@@ -18,6 +18,7 @@ from weaveipam.core.protocol.field_flags import Sentence
 CNI_NOT_FIRST = "cni-not-first"
 NO_ANSWER, NOT_READY, POOL_FULL = "no-answer", "not-ready", "pool-full"
 DISK_UNCONFIRMED = "disk-unconfirmed"
+GOSSIP_UNENCRYPTED, KEY_MISSING = "gossip-unencrypted", "key-missing"
 OWNER_AWAY, LEFT_OVER = "owner-away", "identity-left-over"
 SILENT_KINDS = (OWNER_AWAY, LEFT_OVER)
 """The kinds that each daemon reports when other members do not respond."""

@@ -15,6 +15,7 @@ daemon has no other way to notice that the record is missing.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import ClassVar, NamedTuple, TypeAlias
 
@@ -633,3 +634,8 @@ Record: TypeAlias = (
     | Departing
 )
 """Any record in a daemon's store."""
+
+
+def has_had_cluster(records: Iterable[Record]) -> bool:
+    """Returns whether a store belongs to a daemon that is or was a member of a cluster."""
+    return any(isinstance(record, Born | Left) for record in records)

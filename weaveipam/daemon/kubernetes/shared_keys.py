@@ -3,6 +3,10 @@ Keeps a daemon's encryption keys in sync with the Secret that `weaveipam.kube.ke
 
 A copy of the keys is stored in the data directory, so that the daemon can start without the API server.
 
+A daemon generates the key only if it may form a cluster, and no other cluster may exist: its `init` option
+says so, or it has neither `init` nor `join`. Any other daemon waits for the Secret. If the Secret is empty
+although the ConfigMap names a cluster, that cluster has no key, and the daemon joins it without one.
+
 A member that already has the Secret's keys rarely rereads it, except in two cases:
 
 - After each cluster check, because `weaveipam keyring rotate` checks the cluster repeatedly until all members
@@ -17,22 +21,24 @@ import asyncio
 import contextlib
 import math
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from weaveipam.config.config import Config
+from weaveipam.core.forming.other_daemons import JOIN_ONLY
 from weaveipam.core.protocol.effects import Report
-from weaveipam.core.protocol.keyring import UNSEALED, KeyRing
-from weaveipam.core.protocol.records import Born, Left, Record
+from weaveipam.core.protocol.findings import GOSSIP_UNENCRYPTED, Problem
+from weaveipam.core.protocol.keyring import PLAIN, UNSEALED, KeyRing
+from weaveipam.core.protocol.records import Record, has_had_cluster
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.settings import SetKeyring, SetWaitReason
 from weaveipam.core.protocol.requests.status import FormationStatus, GetFormationStatus
 from weaveipam.core.retry import Retry
-from weaveipam.daemon.keyring import COPY_NAME, KeyringFile, new_key
+from weaveipam.daemon.keyring import COPY_NAME, UNENCRYPTED, KeyringFile, new_key
 from weaveipam.daemon.kubernetes.formation import PAUSE_S, POLLS_PER_S
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import ApiError, Client, ConflictError, ForbiddenError, NotFoundError
 from weaveipam.kube.discovery import OBJECT, Discovery
-from weaveipam.kube.keys import KeySecret, Role, SecretContent, to_write
+from weaveipam.kube.keys import SECRET, KeySecret, Role, SecretContent, to_write
 
 READ_S = 8.0
 """
@@ -61,35 +67,30 @@ class SharedKeys:
         self.listed_count = 0
         """The number of daemons that the API server lists. The more there are, the less often each polls."""
         self._read_s = PAUSE_S if config.preset == "test" else READ_S
-        # With these options, the cluster may have been formed on hosts outside Kubernetes.
-        has_cluster_options = bool(config.join) or config.options["init"].source != "default"
-        self._may_create = config.create_key and not has_cluster_options
-        self._has_cluster_options = has_cluster_options
-        self._own: KeyRing | None = None
+        has_init = config.options["init"].source != "default"
+        self._needs_key = config.create_key
+        self._may_create = config.create_key and (config.init != JOIN_ONLY if has_init else not config.join)
+        self.needs_secret = config.create_key or not (has_init or config.join)
+        """Whether a new daemon with this configuration waits for the Secret before it joins."""
+        self._is_proposed = False
+        self.ring: KeyRing | None = None
         """This daemon's keys. None while they are unknown, and `UNSEALED` if encryption is disabled."""
         self.known = asyncio.Event()
         """Set once the daemon has its keys, or knows that the cluster has none."""
         if self._copy.path.exists():
             with contextlib.suppress(ConfigError):  # the Secret replaces a damaged copy
-                self._own = self._copy.read()
-        elif has_cluster_options or any(isinstance(record, Born | Left) for record in records):
-            self._own = UNSEALED
-        if self._own is not None:
+                self.ring = self._copy.read()
+        elif not self.needs_secret or has_had_cluster(records):
+            self.ring = UNSEALED
+        if self.ring is not None:
             self.known.set()
 
-    def initial_keyring(self) -> KeyRing:
-        """Returns the keys to start with. If they are still unknown, a random key rejects all packets."""
-        return self._own or KeyRing((new_key(),))
-
-    @property
-    def needs_secret(self) -> bool:
-        """
-        Whether a new daemon with this configuration would wait for the Secret before it joins.
-
-        The only exception is a daemon that is configured to join an existing cluster, and runs without
-        encryption.
-        """
-        return not (self._has_cluster_options and self._own == UNSEALED)
+    def problems(self) -> Iterator[Problem]:
+        """Yields a finding if gossip is open although the operator has not chosen that."""
+        if self._needs_key and self.ring is not None and PLAIN in self.ring.keys:
+            yield Problem(GOSSIP_UNENCRYPTED, UNENCRYPTED).with_advice(
+                "Run `kubectl weaveipam keyring rotate`, which creates a key and restarts no pod."
+            )
 
     def read_soon(self) -> None:
         """Schedules a read of the Secret. Any number of calls cause at most one read per `READ_S`."""
@@ -118,12 +119,7 @@ class SharedKeys:
                     continue  # another daemon was faster
                 except (ApiError, ConfigError) as error:
                     await self._report_error(ask, error)
-                # COMPAT(0.1.0, stored): an operator may have kept that release's Role, which never allows
-                # reading the Secret.
-                is_permanently_denied = (
-                    self._last_error == ForbiddenError.__name__ and retry.pause_s >= self._read_s
-                )
-                if member is not None and (is_permanently_denied or not self._last_error):
+                if member is not None and not self._last_error:
                     last_read_at = member.now
             daemons = max(self.listed_count, node.others_alive if node else 0)
             await asyncio.sleep(max(retry.pause_s, daemons / POLLS_PER_S) * random.uniform(0.5, 1))
@@ -141,16 +137,11 @@ class SharedKeys:
         # the Secret.
         role = Role.MEMBER if is_member else await self._role_of_newcomer(client)
         secret = KeySecret(client)
-        try:
-            content = await secret.read()
-        except ForbiddenError:
-            # A single RBAC Role covers both the ConfigMap and the Secret. The ConfigMap was readable, so the
-            # Role is from a release that had no Secret.
-            if self._own is None and not is_member:
-                await self._apply_keys(UNSEALED, ask)
-            raise
-        content = await self.fill_secret(secret, content, role)
-        await self._apply_keys(content.ring or self._own or UNSEALED, ask)
+        content = await self.fill_secret(secret, await secret.read(), role)
+        if content.ring is None and self.ring is None and role is Role.OUTSIDER and self._needs_key:
+            await ask(SetWaitReason(_describe_empty_secret(client.access.namespace)))
+            return
+        await self._apply_keys(content.ring or self.ring or UNSEALED, ask, is_proposed=content.is_proposed)
 
     async def fill_secret(self, secret: KeySecret, content: SecretContent, role: Role) -> SecretContent:
         """
@@ -158,7 +149,7 @@ class SharedKeys:
 
         `content` is the content that the caller has just read.
         """
-        if (changed := to_write(content, self._own, role, new_key())) is None:
+        if (changed := to_write(content, self.ring, role, new_key())) is None:
             return content
         await secret.write(changed)
         if role is Role.MEMBER and content.ring is None:
@@ -172,20 +163,21 @@ class SharedKeys:
         if entry is None:
             raise NotFoundError(f"there is no ConfigMap {client.access.namespace}/{OBJECT}")
         # A founder without an incarnation was chosen by an operator, and has not started to form a cluster.
-        has_begun = bool(entry.cluster) or "#" in entry.founder
-        return Role.BEGINNER if self._may_create and not has_begun else Role.JOINER
+        if entry.cluster or "#" in entry.founder:
+            return Role.JOINER
+        return Role.BEGINNER if self._may_create else Role.OUTSIDER
 
-    async def _apply_keys(self, ring: KeyRing, ask: Ask) -> None:
+    async def _apply_keys(self, ring: KeyRing, ask: Ask, *, is_proposed: bool) -> None:
         """Switches the node to these keys. It writes the copy first, so that a member always has one."""
-        if ring == self._own:
+        if (ring, is_proposed) == (self.ring, self._is_proposed):
             return
         await asyncio.to_thread(self._copy.write, ring)
-        await ask(SetKeyring(ring))
-        if ring == UNSEALED:
+        await ask(SetKeyring(ring, is_proposed))
+        if ring == UNSEALED and self._needs_key:
             self._report(Report.warning("unsealed", detail="the cluster has no key"))
-        if self._own is None:
+        if self.ring is None:
             await ask(SetWaitReason(""))
-        self._own = ring
+        self.ring, self._is_proposed = ring, is_proposed
         self.known.set()
 
     async def _report_error(self, ask: Ask, error: Exception) -> None:
@@ -196,5 +188,16 @@ class SharedKeys:
         if isinstance(error, ForbiddenError | NotFoundError):
             detail += ". Apply the manifest of weaveipam again"
         self._report(Report.warning("keys-not-read", detail=detail))
-        if self._own is None:
+        if self.ring is None:
             await ask(SetWaitReason(f"waiting for the key of the cluster from the API server: {detail}"))
+
+
+def _describe_empty_secret(namespace: str) -> str:
+    """Tells the operator how to provide the key of a cluster that was formed outside Kubernetes."""
+    return (
+        f"waiting for the cluster's encryption key in the Secret {SECRET}, because this daemon joins an "
+        "existing cluster. Copy the file /var/lib/weaveipam/keys from a member, and run `kubectl -n "
+        f"{namespace} create secret generic {SECRET} --from-file=keyring=keys --dry-run=client -o yaml | "
+        "kubectl apply -f -`. If the cluster has no key, set create_key = false. To form a new cluster, "
+        "remove join or set init"
+    )

@@ -20,6 +20,8 @@ class SetKeyring:
     """Replaces the daemon's encryption keys."""
 
     ring: KeyRing
+    is_proposed: bool = False
+    """Whether the keys were generated for a new cluster, so that an existing cluster would have others."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -182,3 +182,5 @@ class FormationStatus:
     """When a cluster-wide `check` last queried this daemon's problems and keys, or 0 if none has."""
     is_listening: bool = False
     """Whether the daemon forms no cluster yet, because an existing one may still contact it."""
+    undecrypted_from: Endpoint | None = None
+    """The source of the last packet that the daemon could not decrypt while it lacked its cluster's key."""

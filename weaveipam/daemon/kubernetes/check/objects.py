@@ -7,6 +7,7 @@ The functions in this module propagate the errors of the API client.
 from __future__ import annotations
 
 from weaveipam.client.cluster_problems import ClusterProblem
+from weaveipam.core.protocol.findings import KEY_MISSING
 from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.kube.client import (
@@ -20,7 +21,7 @@ from weaveipam.kube.client import (
 from weaveipam.kube.discovery import APPLIED_POOLS, OBJECT
 from weaveipam.kube.keys import SECRET, DamagedError, KeySecret, Role
 
-KEY_MISSING, OBJECT_MISSING = "key-missing", "cluster-object-missing"
+OBJECT_MISSING = "cluster-object-missing"
 NOT_APPLIED = "pools-not-applied"
 _EFFECT = "so new nodes cannot join."
 

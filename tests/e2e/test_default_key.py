@@ -61,7 +61,9 @@ def wait_for_reason(daemon: Daemon, text: str) -> str:
 
 def wait_together(daemons: Daemons) -> None:
     """Waits until both daemons are ready, and see each other."""
-    daemons[0].wait(lambda: all(it.ask("GET", "/v1/status")["members_alive"] == 2 for it in daemons), "together")
+    daemons[0].wait(
+        lambda: all(it.ask("GET", "/v1/status")["members_alive"] == 2 for it in daemons), "together"
+    )
     for daemon in daemons:
         daemon.wait_ready()
 

@@ -16,6 +16,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 
 from weaveipam.client.errors import DaemonError
 from weaveipam.client.routes_client import RoutesClient
@@ -24,6 +25,8 @@ from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.reports import Level, LoggedProblem, Report
 from weaveipam.routing.check.inspection import AppliedRouting, HostInspector
 from weaveipam.routing.check.server import remove_socket, serve
+from weaveipam.routing.check.transit import Sources
+from weaveipam.routing.check.tunnel_sources import ROUND_S, TunnelSources
 from weaveipam.routing.firewall.expiry import EXPIRY_S, has_service_rules, set_expiry
 from weaveipam.routing.firewall.reconciler import Firewall, FirewallInputs
 from weaveipam.routing.firewall.stale_flows import PortChanges
@@ -33,10 +36,12 @@ from weaveipam.routing.model import Port, View
 from weaveipam.routing.pods.departed_pods import DepartedPods
 from weaveipam.routing.pods.host import Host, ReconcileResult
 from weaveipam.routing.pods.host_ports import HostPorts
-from weaveipam.routing.pods.owners import OwnersWatch
+from weaveipam.routing.pods.owners import OwnersWatch, member_addresses
 from weaveipam.routing.pods.pod_routes import PodRoutes
 from weaveipam.routing.pods.route_events import RouteEvents
+from weaveipam.routing.pods.tunnel import find_device
 from weaveipam.routing.pods.tunnel_addresses import TunnelAddresses
+from weaveipam.routing.pods.tunnel_filter import TunnelFilter
 from weaveipam.routing.pods.tunnel_tracking import TunnelTracking
 from weaveipam.routing.rounds import Rounds
 from weaveipam.routing.services.calico import tunnel_findings
@@ -120,8 +125,16 @@ class RoutesLoop:
         self._rule_rounds = Rounds(self._rules_due.set)
         self._departed = DepartedPods(log, self._other_rules_due.set)
         self._pods = PodRoutes(config.socket, log, self._departed.add)
+        self._tracking = TunnelTracking(config.track_tunnel, log)
+        self._filter_due = threading.Event()
+        self._probe_sources = Sources()
         self._inspector = HostInspector(
-            config, log, self._repair, lambda: [*findings(), *self._findings()], self._announcer
+            config,
+            log,
+            self._repair,
+            lambda: [*findings(), *self._findings()],
+            self._announcer,
+            self._probe_sources,
         )
         self._ended = False
 
@@ -166,6 +179,9 @@ class RoutesLoop:
             if self._config.pod_network:
                 self._tunnel_addresses.start(host.sources())
                 threading.Thread(target=self._watch_other_rules, name="other-rules", daemon=True).start()
+                had_tunnel = find_device(netlink) > 0
+                filter_tunnel = partial(self._filter_tunnel, had_tunnel=had_tunnel)
+                threading.Thread(target=filter_tunnel, name="tunnel", daemon=True).start()
             self._owners.start()
             service_host = ServiceHost(self._config, Netlink())
             self._announcer.start(service_host)
@@ -245,6 +261,7 @@ class RoutesLoop:
         if outcome != self._outcome:
             self._outcome = outcome
             self._other_rules_due.set()
+        self._filter_due.set()
         self._pods.set_prefixes(outcome.prefixes)
         sources = {} if view.state in _LEAVING else outcome.sources
         self._tunnel_addresses.set_desired(view.name, sources, outcome.pools, view.draining)
@@ -271,6 +288,7 @@ class RoutesLoop:
     def _follow(self, host: Host) -> bool:
         """Applies the latest changes of the view. Returns False if they need a full reconciliation."""
         view, changed = self._owners.take()
+        self._filter_due.set()
         if view is None or changed is None or not host.follow(view, changed, _VIEW_CHANGED):
             return False
         if self._inspector.routed is not None:
@@ -337,18 +355,32 @@ class RoutesLoop:
 
     def _watch_other_rules(self) -> None:
         """Reacts to other programs' rules and to ended pods. Has its own thread, to delay no Service."""
-        tracking = TunnelTracking(self._config.track_tunnel, self._log)
         host_ports = HostPorts(self._config.socket, self._log)
 
         def update_rules() -> PortChanges:
             if self._outcome is not None:
-                tracking.reconcile(self._outcome.tunnel, time.monotonic())
+                self._tracking.update(self._outcome.tunnel)
+                self._filter_due.set()
             return host_ports.reconcile()
 
         while True:
             self._other_rules_due.clear()
             self._departed.clean_up(update_rules)
             self._other_rules_due.wait(CHECK_S)
+
+    def _filter_tunnel(self, *, had_tunnel: bool) -> None:
+        """Keeps the tunnel closed to other hosts. Has its own thread, so that no member has to wait."""
+        list_members = partial(member_addresses, self._client)
+        sources = TunnelSources(
+            TunnelFilter(), self._probe_sources, list_members, self._log, had_tunnel=had_tunnel
+        )
+        while True:
+            self._filter_due.clear()
+            outcome, view = self._outcome, self._owners.view
+            if outcome is not None and view is not None:
+                exemption = self._tracking.exemption
+                sources.reconcile(outcome.tunnel, view, outcome.prefixes, exemption, time.monotonic())
+            self._filter_due.wait(ROUND_S if outcome and outcome.tunnel else CHECK_S)
 
     def _wait_for_round(self, netlink: Netlink, events: RouteEvents, host: Host, nodes: int) -> str:
         """Waits until a full reconciliation is due, and returns why."""

@@ -16,6 +16,8 @@ Interface: TypeAlias = IPv4Interface | IPv6Interface
 TUNNEL_DEVICE = "weaveipam0"
 IPVS_DEVICE = "kube-ipvs0"
 """The device on which kube-proxy puts all Service addresses in IPVS mode."""
+TRACEROUTE_PORT = 33434
+"""The UDP port to which probes are sent."""
 POD_DEVICES = "veth"
 """The name prefix that `weaveipam-veth` and `ptp` give to the host's end of each pod's veth pair."""
 

@@ -19,7 +19,8 @@ from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.kernel.netlink import FAMILIES
 from weaveipam.routing.pods.stateful_rules import find_stateful_chain
 from weaveipam.routing.pods.tunnel import TunnelPlan
-from weaveipam.routing.pods.tunnel_tracking import LEASE_S, TunnelTracking
+from weaveipam.routing.pods.tunnel_filter import LEASE_S, NONCE_BYTES, FilterPlan, TunnelFilter
+from weaveipam.routing.pods.tunnel_tracking import TunnelTracking
 from weaveipam.system.log import PlainLog
 
 MISSING = [name for name in ("nft", "conntrack", "iptables-nft", "iptables-legacy") if not shutil.which(name)]
@@ -64,9 +65,18 @@ def run(host: str, command: str) -> str:
     return within(host, lambda: subprocess.check_output(["sh", "-ec", command], text=True))
 
 
-def tracking(mode: str = "auto", lease_s: float = LEASE_S) -> TunnelTracking:
-    """Returns the reconciler of a new process."""
-    return TunnelTracking(mode, PlainLog("json", Level.INFO, io.StringIO()), lease_s)
+class Process:
+    """The parts of a new process that maintain the exemption. Its filter drops nothing."""
+
+    def __init__(self, mode: str = "auto", lease_s: float = LEASE_S) -> None:
+        self._tracking = TunnelTracking(mode, PlainLog("json", Level.INFO, io.StringIO()))
+        self._filter = TunnelFilter(lease_s)
+
+    def reconcile(self, tunnel: TunnelPlan, now: float) -> None:
+        self._tracking.update(tunnel)
+        self._filter.read_sightings()
+        plan = FilterPlan(tunnel, b"n" * NONCE_BYTES, False, self._tracking.exemption)
+        self._filter.apply(plan, frozenset(), now)
 
 
 def entries(host: str, peer: str, tunnel: TunnelPlan = TUNNEL, payload: bytes = VXLAN) -> int:
@@ -95,7 +105,7 @@ def peer(segments: Segments, host: str) -> str:
 @pytest.mark.parametrize("node", ["172.30.0.1", "fd30::1"])
 def test_the_exemption_follows_the_firewall(host: str, peer: str, node: str) -> None:
     """Only VXLAN packets are exempt, also after a reload, until a rule needs their state."""
-    tunnel, process = replace(TUNNEL, node=ip_address(node)), tracking()
+    tunnel, process = replace(TUNNEL, node=ip_address(node)), Process()
     for change, expected in (
         ("true", 0),
         (f"nft list ruleset | nft -c -f -; nft flush ruleset; {FIREWALL}", 0),
@@ -110,24 +120,22 @@ def test_the_exemption_follows_the_firewall(host: str, peer: str, node: str) -> 
 def test_the_setting_overrides_the_judgement(host: str, peer: str) -> None:
     """A node behind NAT is tracked unless the setting is `never`, and `always` removes the exemption."""
     behind_nat = replace(TUNNEL, advertised_address=ip_address("192.0.2.1"))
-    within(host, lambda: tracking().reconcile(behind_nat, 0))
+    within(host, lambda: Process().reconcile(behind_nat, 0))
     assert entries(host, peer) == 2
-    within(host, lambda: tracking("never").reconcile(behind_nat, 0))
+    within(host, lambda: Process("never").reconcile(behind_nat, 0))
     assert entries(host, peer) == 0
-    within(host, lambda: tracking("always").reconcile(TUNNEL, 0))
+    within(host, lambda: Process("always").reconcile(TUNNEL, 0))
     assert entries(host, peer) == 2
 
 
 def test_the_exemption_expires_unless_it_is_renewed(host: str, peer: str) -> None:
-    """The table is replaced in time, and has no effect once no process maintains it, as after a downgrade."""
-    process = tracking(lease_s=0.2)
-
-    def handle_at(now: float) -> str:
-        within(host, lambda: process.reconcile(TUNNEL, now))
-        return run(host, "nft -a list table inet weaveipam-tunnel").splitlines()[0]
-
-    assert handle_at(0) == handle_at(0.05) != handle_at(0.15)
+    """The exemption has no effect once no process maintains it, and is back when the lease is renewed."""
+    process = Process(lease_s=3)
+    within(host, lambda: process.reconcile(TUNNEL, 0))
     wait_until(lambda: entries(host, peer) == 2)
+
+    within(host, lambda: process.reconcile(TUNNEL, 2))
+    assert entries(host, peer) == 0
 
 
 @pytest.mark.parametrize("program", ["iptables-nft", "iptables-legacy"])

@@ -21,12 +21,10 @@ from typing import NamedTuple, TypeAlias
 from weaveipam.routing.check.echo import TCP_PORT, forbid_fragments
 from weaveipam.routing.kernel.icmp import ECHO_FORMATS
 from weaveipam.routing.kernel.netlink import FAMILIES
-from weaveipam.routing.model import Address
+from weaveipam.routing.model import TRACEROUTE_PORT, Address
 
 SYN = 0
 """The size that stands for a TCP SYN. A packet of any other size is a UDP datagram."""
-_UDP_PORT = 33434
-"""The port that is registered for traceroute."""
 _UDP_BYTES = _ICMP_BYTES = 8
 _GAP_S = 0.01
 """Seconds between the packets of two sources, because a kernel sends at most 50 ICMP errors in a burst."""
@@ -48,6 +46,8 @@ class Flow(NamedTuple):
     """The size including the IP header, or `SYN`."""
     is_transit: bool = True
     """Whether the target is a pod address. The TTL is then 1, so the node responds with an ICMP error."""
+    payload: bytes = b""
+    """The start of a datagram's payload, whose rest is zeros."""
 
 
 class Sample(NamedTuple):
@@ -109,7 +109,7 @@ def send_flows(flows: Sequence[Flow], timeout_s: float) -> list[Sample]:
                 resume_at = time.monotonic() + _GAP_S
                 receive(_GAP_S)
                 time.sleep(max(0, resume_at - time.monotonic()))
-            if (started := _send(flow)) is None:
+            if (started := send_flow(flow)) is None:
                 forbidden.add(flow.source)
             else:
                 pending[started[0]] = index, started[1]
@@ -118,8 +118,8 @@ def send_flows(flows: Sequence[Flow], timeout_s: float) -> list[Sample]:
     return [sample for sample in samples if sample.flow.source not in forbidden]
 
 
-def _send(flow: Flow) -> tuple[_Key, float] | None:
-    """Returns the flow's key and the send time, or None if the host's firewall has dropped a datagram."""
+def send_flow(flow: Flow) -> tuple[_Key, float] | None:
+    """Sends a packet, and returns its key and send time, or None if the host's firewall has dropped it."""
     version, is_tcp = _VERSIONS[flow.source.version], flow.size_bytes == SYN
     kind = (socket.SOCK_STREAM, socket.IPPROTO_TCP) if is_tcp else (socket.SOCK_DGRAM, socket.IPPROTO_UDP)
     # Closing the socket immediately prevents retransmissions, which would hide a loss.
@@ -136,7 +136,8 @@ def _send(flow: Flow) -> tuple[_Key, float] | None:
             if is_tcp:
                 sender.connect_ex((target, TCP_PORT))
             else:
-                sender.sendto(bytes(flow.size_bytes - version.header.size - _UDP_BYTES), (target, _UDP_PORT))
+                payload = flow.payload.ljust(flow.size_bytes - version.header.size - _UDP_BYTES, b"\0")
+                sender.sendto(payload, (target, TRACEROUTE_PORT))
         except OSError as error:  # a packet that has no route or is too large counts as lost
             if error.errno == errno.EPERM:
                 return None

@@ -17,12 +17,9 @@ import random
 import threading
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import replace
-from ipaddress import ip_address
 from typing import Any, NamedTuple
 
-from weaveipam.client.errors import DaemonError
 from weaveipam.client.routes_client import RoutesClient
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.findings import Problem
@@ -44,6 +41,7 @@ from weaveipam.routing.check.probe import Prober
 from weaveipam.routing.check.transit import Sources
 from weaveipam.routing.check.unanswered import unanswered_findings
 from weaveipam.routing.model import Prefix, View
+from weaveipam.routing.pods.owners import member_addresses
 from weaveipam.routing.services.driver.loop import AnnouncerLoop
 from weaveipam.system.log import PlainLog
 
@@ -78,6 +76,7 @@ class HostInspector:
         repair: Reconciles the routes and firewall rules once more, and waits for that.
         others: Returns additional findings about the host.
         announcer: Knows the Service addresses.
+        sources: Supplies the source addresses of probes.
     """
 
     def __init__(
@@ -87,6 +86,7 @@ class HostInspector:
         repair: Callable[[], None],
         others: Callable[[], Sequence[Problem]],
         announcer: AnnouncerLoop,
+        sources: Sources,
     ) -> None:
         self._config = config
         self._log = log
@@ -96,7 +96,6 @@ class HostInspector:
         self._nftables = Nftables()
         self._forwarding = ForwardWatch()
         self._flushes = FlushWatch()
-        sources = Sources()
         self._client = RoutesClient(config.socket)
         self._prober = Prober(self._client, sources)
         self._monitor = PathMonitor(sources)
@@ -214,13 +213,7 @@ class HostInspector:
         """Adds the other members if none of them owns an address, as is common without a pod network."""
         if len(view.nodes) > 1:
             return view
-        nodes = dict(view.nodes)
-        with suppress(DaemonError):
-            for member in self._client.members():
-                with suppress(ValueError):  # the endpoint is unknown, or has a hostname
-                    if not member["removed"] and member["state"] != "left":
-                        nodes[member["name"]] = ip_address(member["endpoint"].rpartition(":")[0].strip("[]"))
-        return replace(view, nodes=nodes)
+        return replace(view, nodes={**view.nodes, **member_addresses(self._client)})
 
     def _report(self, group: str, entries: Sequence[Problem | Report]) -> None:
         with self._log_lock:

@@ -12,7 +12,7 @@ from typing import TypeAlias
 from weaveipam.routing.kernel import nft_schema
 from weaveipam.routing.kernel.netlink import FAMILIES
 from weaveipam.routing.kernel.nft_schema import Values
-from weaveipam.routing.kernel.rules import IP_FAMILY, Action, Field
+from weaveipam.routing.kernel.rules import IP_FAMILY, MARK, Action, Field
 from weaveipam.routing.model import Address
 
 Expressions: TypeAlias = list[Values]
@@ -20,6 +20,9 @@ Value: TypeAlias = Field | bytes | Expressions
 """A field, a constant, or the expressions that load a value."""
 
 _REG_1, _REG_2 = 1, 2
+_REG32_01 = 9
+"""The second four bytes of `_REG_1`."""
+_DYNSET_UPDATE = 1
 _FIB_RESULT_OIFNAME, _FIB_F_DADDR, _FIB_F_MARK = 2, 0x2, 0x4
 _CSUM_INET, _L4CSUM_PSEUDOHDR, _ICMP_CHECKSUM_OFFSET = 1, 1, 2
 
@@ -52,6 +55,17 @@ def differs(value: Value, constant: bytes) -> Expressions:
 def is_in(value: Value, set_name: str) -> Expressions:
     """Matches if a value is in a set."""
     return _load(value) + _expression("lookup", set=set_name, sreg=_REG_1)
+
+
+def record(set_name: str, address: Field) -> Expressions:
+    """Adds the packet's mark and address to a set of `Definition.records`. Fails if the set is full."""
+    update = _expression("dynset", set=set_name, op=_DYNSET_UPDATE, sreg_key=_REG_1)
+    return _load(MARK) + _payload(address, dreg=_REG32_01) + update
+
+
+def set_mark(value: Value) -> Expressions:
+    """Overwrites the packet's mark."""
+    return _load(value) + _expression("meta", key=nft_schema.META["mark"], sreg=_REG_1)
 
 
 def has_version(version: int) -> Expressions:

@@ -28,6 +28,7 @@ EXPRESSIONS: Mapping[str, Schema] = {
     "cmp": {"sreg": (1, int), "op": (2, int), "data": (3, DATA)},
     "range": {"sreg": (1, int), "op": (2, int), "from_data": (3, DATA), "to_data": (4, DATA)},
     "lookup": {"set": (1, str), "sreg": (2, int), "dreg": (3, int), "flags": (5, int)},
+    "dynset": {"set": (1, str), "op": (3, int), "sreg_key": (4, int)},
     "nat": {"type": (1, int), "family": (2, int), "reg_addr_min": (3, int)},
     "fwd": {"sreg_dev": (1, int)},
     "counter": {"packets": (2, int)},
@@ -43,7 +44,8 @@ TABLE: Schema = {**_TABLE, "flags": (2, int), "use": (3, int), "handle": (4, int
 CHAIN: Schema = {**_TABLE, "name": (3, str), "hook": (4, _HOOK), "policy": (5, int), "type": (7, str)}
 RULE: Schema = {**_TABLE, "chain": (2, str), "expressions": (4, [_EXPRESSION]), "userdata": (7, str)}
 _KEY: Schema = {"key_type": (4, int), "key_len": (5, int)}
-SET: Schema = {**_TABLE, **_KEY, "name": (2, str), "flags": (3, int), "id": (10, int)}
+_LIMITS: Schema = {"desc": (9, {"size": (1, int)}), "timeout": (11, bytes)}
+SET: Schema = {**_TABLE, **_KEY, **_LIMITS, "name": (2, str), "flags": (3, int), "id": (10, int)}
 ELEMENTS: Schema = {**_TABLE, "set": (2, str), "elements": (3, [_ELEMENT])}
 
 INET, NETDEV = 1, 5

@@ -23,7 +23,7 @@ from weaveipam.routing.kernel.nft_netlink import (
     generation,
     read_elements,
 )
-from weaveipam.routing.kernel.nft_schema import HOOKS, expressions_of
+from weaveipam.routing.kernel.nft_schema import HOOKS, Values, expressions_of
 from weaveipam.routing.kernel.rules import MARK
 
 Element: TypeAlias = tuple[str, bytes]
@@ -35,6 +35,19 @@ HAS_LEASE = is_in(MARK.masked(bytes(4)), _LEASE)
 _SET_TIMEOUT, _TYPE_IPV4, _TYPE_IPV6, _TYPE_MARK = 0x10, 7, 8, 19
 _ADDRESS_SETS = {4: {"key_type": _TYPE_IPV4, "key_len": 4}, 6: {"key_type": _TYPE_IPV6, "key_len": 16}}
 _LEASE_SET = {"key_type": _TYPE_MARK, "key_len": 4, "flags": _SET_TIMEOUT}
+_SET_DYNAMIC, _TYPE_BITS = 0x20, 6
+RECORD_S, _RECORDS_MAX = 5, 8192
+"""For how many seconds a set of `Definition.records` keeps an element, and how many it can have."""
+_RECORD_SETS: Mapping[int, Values] = {
+    version: {
+        "key_type": _TYPE_MARK << _TYPE_BITS | address["key_type"],
+        "key_len": MARK.size + address["key_len"],
+        "flags": _SET_TIMEOUT | _SET_DYNAMIC,
+        "timeout": (RECORD_S * 1000).to_bytes(8),
+        "desc": {"size": _RECORDS_MAX},
+    }
+    for version, address in _ADDRESS_SETS.items()
+}
 _UNSUPPORTED = {
     errno.ENOENT,
     errno.EOPNOTSUPP,
@@ -64,6 +77,8 @@ class Definition(NamedTuple):
 
     chains: Sequence[NftChain]
     sets: Mapping[str, int] = {}
+    records: Mapping[str, int] = {}
+    """The IP version of each set in which rules `record` packets."""
 
 
 class OwnTable:
@@ -140,13 +155,18 @@ class OwnTable:
         elements = set()
         lease_s = 0.0
         with suppress(OSError), Connection() as connection:
-            for name in [it["name"] for it in connection.dump(SETS, self._family, table=self.name)]:
+            sets = [*connection.dump(SETS, self._family, table=self.name)]
+            for name in [it["name"] for it in sets if not it["flags"] & _SET_DYNAMIC]:
                 for element in read_elements(self._family, self.name, name):
                     if name == _LEASE:
                         lease_s = element["expiration"] / 1000
                     else:
                         elements.add((name, element["key"]["value"]))
         return elements, lease_s
+
+    def read_records(self, name: str) -> list[bytes]:
+        """Returns the keys in a set of `Definition.records`. Raises OSError if the set is missing."""
+        return [element["key"]["value"] for element in read_elements(self._family, self.name, name)]
 
     def read_counters(self) -> Counter[str]:
         """Returns the number of packets that each chain has counted."""
@@ -180,6 +200,8 @@ class OwnTable:
         yield create(SETS, name=_LEASE, id=0, **_LEASE_SET)
         for name, version in definition.sets.items():
             yield create(SETS, name=name, id=0, **_ADDRESS_SETS[version])
+        for name, version in definition.records.items():
+            yield create(SETS, name=name, id=0, **_RECORD_SETS[version])
         for chain in definition.chains:
             if chain.hook:
                 device = {"dev": chain.device} if chain.device else {}

@@ -181,6 +181,17 @@ def gossip_ports(document: responses.Configuration) -> frozenset[int]:
     return frozenset(int(text.rpartition(":")[2]) for text in endpoints if text) - {0}
 
 
+def member_addresses(client: RoutesClient) -> dict[str, Address]:
+    """Returns the address of each member, even if it owns nothing. Empty if the daemon does not respond."""
+    addresses = {}
+    with suppress(DaemonError):
+        for member in client.members():
+            address = _parse_address(member["endpoint"].rpartition(":")[0].strip("[]"))
+            if address is not None and not member["removed"] and member["state"] != "left":
+                addresses[member["name"]] = address
+    return addresses
+
+
 def idle_time_s(worked_s: float) -> float:
     """Returns the seconds to pause before the next request, given the CPU time spent on the last view."""
     return min(_IDLE_RATIO * worked_s, _IDLE_S_MAX)

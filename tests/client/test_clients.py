@@ -237,7 +237,7 @@ async def test_a_port_needs_the_token(connect: Connect, tmp_path: Path) -> None:
         assert repr(ipam).endswith(f"Client(host='{host}')")
         with pytest.raises(weaveipam.UnauthorizedError):
             await connect(host=host, token="wrong").pools()  # noqa: S106 - no secret
-        with pytest.raises(weaveipam.TlsError, match=r"does not use TLS.*omit https://"):
+        with pytest.raises(weaveipam.TlsError, match=r"does not use TLS.*use http://"):
             await connect(host=f"https://{host}", retry_for=3600).pools()
 
 

@@ -103,7 +103,7 @@ def test_a_long_answer_that_ends_early_is_an_error(document: bytes) -> None:
 
 @pytest.mark.parametrize(
     "endpoint",
-    ["", "host", "host:", ":80", "::1:80", "http://host:80", "u@host:80", "a b:80", "host:0", "host:65536"],
+    ["", "host", "host:", ":80", "::1:80", "ftp://host:80", "u@host:80", "a b:80", "host:0", "host:65536"],
 )
 def test_a_host_needs_a_port(endpoint: str) -> None:
     """A host must be given with a port, and an IPv6 address must be in brackets."""
@@ -134,3 +134,18 @@ def test_nothing_listens_at_the_host() -> None:
         endpoint = f"127.0.0.1:{bound.getsockname()[1]}"
         with pytest.raises(UnreachableError, match=f"{endpoint}: connection refused.*--http"):
             Transport(Endpoint.at(endpoint, "token")).ask("GET", "/v1/status")
+
+
+@pytest.mark.parametrize(
+    ("host", "url"),
+    [
+        ("node-2:6784", "https://node-2:6784"),
+        ("192.0.2.1:6784", "https://192.0.2.1:6784"),
+        ("http://node-2:6784", "http://node-2:6784"),
+        ("localhost:6784", "http://localhost:6784"),
+        ("[::1]:6784", "http://[::1]:6784"),
+    ],
+)
+def test_a_token_leaves_the_host_only_with_tls_unless_the_user_says_so(host: str, url: str) -> None:
+    """Only loopback and an explicit `http://` do without TLS."""
+    assert url == Endpoint.at(host, "token").url

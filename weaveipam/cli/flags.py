@@ -153,7 +153,7 @@ def common_options(*, remote: bool) -> list[click.Option]:
 
 
 def _remote_options() -> list[click.Option]:
-    host = "Connect to a remote daemon at its --http address. For TLS, use https://HOST:PORT."
+    host = "Connect to a remote daemon at its --http address, with TLS unless you write http://HOST:PORT."
     file = "Read the token for --host from this file. Default: the token in $WEAVEIPAM_TOKEN."
     ca_file = (
         "Use TLS for --host, and trust only the CA certificates in this file. Default: the system's CAs."

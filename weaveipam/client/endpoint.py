@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from weaveipam.client.errors import NoAnswerError, TlsError, UnreachableError
+from weaveipam.config.loopback import is_loopback
 from weaveipam.config.options import DEFAULT_SOCKET
 
 if TYPE_CHECKING:  # a client of a Unix socket needs no OpenSSL
@@ -38,14 +39,17 @@ class Endpoint(NamedTuple):
         """
         Returns a TCP endpoint. `host` is the HOST:PORT that the daemon serves with `--http`.
 
-        TLS is used if `ca_file` is given or `host` starts with `https://`. The daemon's certificate is
-        verified against the CAs in `ca_file`, or against the system's CAs if there is no such file.
+        TLS is used if `ca_file` is given, if `host` starts with `https://`, or if a token would cross the
+        network and `host` does not start with `http://`. The daemon's certificate is verified against the CAs
+        in `ca_file`, or against the system's CAs if there is no such file.
 
         Raises:
             ValueError: `host` is malformed, the token has invalid characters, or `ca_file` cannot be loaded.
         """
-        has_tls = ca_file is not None or host.startswith("https://")
-        host = host.removeprefix("https://").removesuffix("/")
+        has_tls, is_cleartext = ca_file is not None or host.startswith("https://"), host.startswith("http://")
+        if has_tls and is_cleartext:
+            raise ValueError(f"{_ca_file_setting(setting)} needs TLS. Write https:// instead of http://")
+        host = host.removeprefix("http://" if is_cleartext else "https://").removesuffix("/")
         match = re.fullmatch(r"(?:\[[0-9A-Fa-f:.]+\]|[^\s:/@\[\]]+):([0-9]{1,5})", host)
         # Check the range here, because the OS would silently reduce a larger port modulo 2^16.
         if match is None or not 0 < int(match[1]) <= PORT_MAX:
@@ -53,6 +57,8 @@ class Endpoint(NamedTuple):
             raise ValueError(f"{name} takes HOST:PORT, such as node-2:8080 or [fd00::2]:8080, not {host}")
         if not token.isascii() or not token.isprintable():
             raise ValueError("the token is invalid: it must contain only printable ASCII characters")
+        if token and not is_cleartext and not is_loopback(host.rpartition(":")[0].strip("[]")):
+            has_tls = True
         if ca_file == "":  # `ssl` would fall back to the system's CAs
             raise ValueError(f"{_ca_file_setting(setting)} is empty. Specify a file, or omit it")
         try:
@@ -112,7 +118,8 @@ class Endpoint(NamedTuple):
                 return TlsError(self.path, f"{why}, and specify its CA with {_ca_file_setting(self.setting)}")
             case ssl.SSLError(reason="WRONG_VERSION_NUMBER" | "RECORD_LAYER_FAILURE"):
                 why = "the port does not use TLS. Start the daemon with --http-cert and --http-key"
-                return TlsError(self.path, f"{why}, or omit https:// and {_ca_file_setting(self.setting)}")
+                cleartext = f"start it with --http-cleartext, and use http://{self.path}"
+                return TlsError(self.path, f"{why}. To send the token in clear text, {cleartext}")
         return None
 
 

@@ -18,6 +18,7 @@ from typing import Any
 
 from weaveipam.config.acknowledged import parse_acknowledged
 from weaveipam.config.file_formats import read_table
+from weaveipam.config.loopback import is_loopback
 from weaveipam.config.netbox import NETBOX
 from weaveipam.config.options import (
     CNI_SOCKET_NAME,
@@ -132,13 +133,6 @@ def _ip_version(host: str) -> int | None:
         return None
 
 
-def is_loopback(host: str) -> bool:
-    """Returns whether a host is `localhost` or a loopback address."""
-    return (
-        host.lower() == "localhost" if _ip_version(host) is None else ipaddress.ip_address(host).is_loopback
-    )
-
-
 def _parse_bind(text: str) -> Endpoint:
     return parse_endpoint(text, port_min=0)
 
@@ -251,6 +245,7 @@ class Config:
         None, parse_endpoint, "HOST:PORT", "Also serve the HTTP API on this TCP address. Default: off."
     )
     http_public: bool = switch("Serve health and metrics on --http without a token.")
+    http_cleartext: bool = switch("Accept tokens from other hosts on --http without TLS. Default: off.")
     http_cert: Path | None = option(
         None, _parse_path, "FILE", "TLS certificate for --http, in PEM format. Default: no TLS."
     )

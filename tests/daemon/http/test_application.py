@@ -453,7 +453,7 @@ async def test_keys_are_changed(api: Api) -> None:
     ):
         status, kind, detail = await api.problem(method, path, body)
         assert (400, "invalid") == (status, kind)
-        assert "--keyring FILE" in detail
+        assert "keyring rotate" in detail
 
 
 async def test_a_key_is_not_repeated(api: Api) -> None:

@@ -25,6 +25,7 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST
 from ring.address import Family
 from weaveipam.client import responses
 from weaveipam.config.file_formats import parse_body
+from weaveipam.config.loopback import is_loopback
 from weaveipam.core.protocol.name_pools import is_name_pool
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import GetAllocations
@@ -140,8 +141,10 @@ def application(
     """
     ask = ask if token is None else enforce_scope(ask)
     login = None if token is None else Login(token, TOKEN_HINT, tokens=tokens)
+    needs_tls = token is not None and not (reloader and reloader.running.http_cleartext)
+    guards = [_requiring_tls(public)] if needs_tls else []
     api = web.Application(
-        middlewares=[track_activity, convert_errors, _authorization(token, tokens, public, login)],
+        middlewares=[track_activity, convert_errors, *guards, _authorization(token, tokens, public, login)],
         client_max_size=BODY_BYTES_MAX,
     )
     api[FINDINGS] = Findings()
@@ -426,6 +429,25 @@ def _http_error_problem(request: web.Request, error: web.HTTPException) -> respo
 
 def _allow_header(error: web.HTTPException) -> dict[str, str]:
     return {"Allow": error.headers["Allow"]} if "Allow" in error.headers else {}
+
+
+def _requiring_tls(public: Callable[[], bool]) -> Callable[..., Awaitable[web.StreamResponse]]:
+    """Returns the middleware that serves other hosts only the public routes, unless they use TLS."""
+
+    @web.middleware
+    async def check(
+        request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
+    ) -> web.StreamResponse:
+        client, own = request.remote or "", request.get_extra_info("sockname", ("",))[0]
+        is_private = request.secure or client == own or is_loopback(client)
+        if is_private or (public() and request.path in _PUBLIC):
+            return await handler(request)
+        raise ForbiddenError(
+            "this daemon accepts no token from another host without TLS. Start it with --http-cert and "
+            "--http-key, or with --http-cleartext. If you have sent a token, it was not encrypted"
+        )
+
+    return check
 
 
 def _authorization(

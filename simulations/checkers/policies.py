@@ -367,6 +367,8 @@ def _why_not_served(pool: Pool, request: Allocate, want: Want, node_labels: Labe
     selects = all(_selects(text, labels) for text, labels in zip(_selectors(pool), label_sets, strict=True))
     if pool.restricted and request.subject.name and not selects:
         return f"pool {pool.name} is restricted"
+    if request.subject.name and not _selects(pool.namespace_selector, label_sets[1]):
+        return f"pool {pool.name} is for other namespaces"
     if pool.name in want.pools:
         return ""
     if want.pools and not want.fallback:

@@ -75,7 +75,7 @@ IGNORED: list[tuple[dict[str, object], str]] = [
     ({**SERVICES, "kind": "aggregate"}, "cannot serve Services"),
     ({**SERVICES, "per_node": "/26"}, "Remove per_node"),
     ({**SERVICES, "node_limit": 5}, "Remove node_limit"),
-    ({**SERVICES, "manual": True, "namespace_selector": "a"}, "set restricted"),
+    ({**SERVICES, "manual": True, "service_selector": "a"}, "set restricted"),
     ({**SERVICES, "restricted": True, "node_selector": "a"}, "admits everyone"),
     ({"restricted": True}, "admits everyone"),
     ({"network": "blue", "masquerade": True}, "masquerade is ignored"),

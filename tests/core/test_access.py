@@ -74,7 +74,7 @@ def test_a_manual_pool_must_be_specified() -> None:
         (SERVICE, "service_selector", "app=web"),
     ],
 )
-def test_a_selector_binds_specific_requests_only_if_restricted(
+def test_only_the_namespace_selector_binds_specific_requests_unless_restricted(
     client: Client, setting: str, matching: str
 ) -> None:
     """Each selector admits the clients that it matches, also by the labels that their names imply."""
@@ -84,7 +84,11 @@ def test_a_selector_binds_specific_requests_only_if_restricted(
 
     assert has_selectors(replace(POOL, **selecting))
     assert verdicts(client, **selecting, restricted=True) == [SERVED, SERVED, SERVED]
-    assert verdicts(client, **excluding) == [DENIED, DENIED, SERVED]
+    assert verdicts(client, **excluding) == [
+        DENIED,
+        DENIED,
+        DENIED if setting == "namespace_selector" else SERVED,
+    ]
     assert verdicts(client, **excluding, restricted=True) == [DENIED, DENIED, DENIED]
 
 

@@ -80,7 +80,7 @@ def _limited_to_one_node(table: PoolDefinition) -> str:
 
 
 def _selectors_of_manual_pool(table: PoolDefinition) -> str:
-    keys = _present(table, _CLIENT_SELECTORS)
+    keys = _present(table, ("pod_selector", "service_selector"))
     if not (keys and table.get("manual")) or table.get("restricted"):
         return ""
     return (

@@ -49,7 +49,9 @@ class Kind(Enum):
     MACHINE = auto()
     """A claim of Cluster API or Metal3. It is served despite a denial, but gets a warning."""
     OTHER = auto()
-    """A client of the HTTP API, gRPC or Docker. Its token or socket limits it, and `restricted` does not."""
+    """
+    A client of the HTTP API, gRPC or Docker. If it specifies a pool, only its token or socket limits it.
+    """
 
 
 class Specified(Enum):
@@ -59,7 +61,12 @@ class Specified(Enum):
     RANGE = auto()
     """A range that implies the pool. That overrides `manual`, but not the selectors."""
     POOL = auto()
-    """The pool, by name or by its labels, or one of its addresses."""
+    """
+    The pool, by name or by its labels, or one of its addresses.
+
+    That overrides `manual`. Unless the pool is `restricted`, it also overrides all selectors except that for
+    namespaces.
+    """
 
 
 class Labels(NamedTuple):
@@ -107,6 +114,11 @@ def why_denied(pool: Pool, client: Client, specified: Specified) -> Denial | Non
 def has_selectors(pool: Pool) -> bool:
     """Returns whether a pool serves only certain nodes, namespaces, pods or Services."""
     return bool(pool.node_selector or pool.namespace_selector or pool.pod_selector or pool.service_selector)
+
+
+def limits_requests(pool: Pool) -> bool:
+    """Returns whether a pool's selectors can deny a pod or Service that specifies the pool."""
+    return pool.restricted or bool(pool.namespace_selector)
 
 
 def label_keys(pool: Pool) -> frozenset[str]:
@@ -185,8 +197,12 @@ def labels_of_namespace(name: str, labels: Mapping[str, str] | None) -> Labels:
 
 def _why_restricted(pool: Pool, client: Client) -> Denial | None:
     """Returns why a client may not use a pool that it has specified."""
-    if not pool.restricted or client.kind is Kind.OTHER:
+    if client.kind is Kind.OTHER:
         return None
+    if not pool.restricted:
+        if client.kind is Kind.MACHINE or not pool.namespace_selector:
+            return None
+        return _why_mismatched("namespaces", pool.namespace_selector, client.namespace)
     if client.kind is Kind.SERVICE:
         client = client._replace(own=Labels({BY_NAME_LABEL: pool.name, **client.own.known}))
     denial = _why_unselected(pool, client)
@@ -199,14 +215,18 @@ def _why_unselected(pool: Pool, client: Client) -> Denial | None:
     """Returns the first selector that does not match, or else the first that needs an unknown label."""
     pending = None
     for noun, selector, labels in _selectors(pool, client):
-        mismatch = _mismatch(selector, labels) if selector else None
-        if mismatch is None:
+        denial = _why_mismatched(noun, selector, labels) if selector else None
+        if denial is None:
             continue
-        denial = mismatch._replace(why=f"serves only {noun} with {selector} ({mismatch.why})")
         if not denial.is_pending:
             return denial
         pending = pending or denial
     return pending
+
+
+def _why_mismatched(noun: str, selector: str, labels: Labels) -> Denial | None:
+    mismatch = _mismatch(selector, labels)
+    return mismatch and mismatch._replace(why=f"serves only {noun} with {selector} ({mismatch.why})")
 
 
 def _selectors(pool: Pool, client: Client) -> Iterator[tuple[str, str, Labels]]:

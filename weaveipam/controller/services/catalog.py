@@ -18,7 +18,16 @@ from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.services import topics
 from weaveipam.controller.services.service import POOLS, Service, parse_ips
 from weaveipam.controller.services.sources import AddressSource, source_from_group
-from weaveipam.core.access import Client, Denial, Kind, Labels, Specified, labels_of_namespace, why_denied
+from weaveipam.core.access import (
+    Client,
+    Denial,
+    Kind,
+    Labels,
+    Specified,
+    labels_of_namespace,
+    limits_requests,
+    why_denied,
+)
 from weaveipam.core.protocol.wording import did_you_mean
 from weaveipam.kube.client import Object
 from weaveipam.kube.events import Event
@@ -93,7 +102,7 @@ class Catalog:
         }
         """The groups of those namespaces. Each serves only the namespaces that it lists."""
         enforced = [self.groups[name] for name in sorted(self._enforced_groups)]
-        restricted = [it for it in pools if it.pool and it.pool.restricted]
+        restricted = [it for it in pools if it.pool and limits_requests(it.pool)]
         self._guarded = [*enforced, *restricted]
         """The sources that keep their addresses from some Services."""
         self._overlapping_guards: dict[AddressSource, list[AddressSource]] = {}
@@ -181,7 +190,7 @@ class Catalog:
         self, requested: Sequence[AddressSource], service: Service, namespace: Mapping[str, str] | None
     ) -> Sequence[AddressSource]:
         """
-        Returns the requested sources without the restricted pools that do not select the Service.
+        Returns the requested sources without the pools whose selectors deny the Service.
 
         Raises:
             WaitError: no source remains, or `enforceNamespaces` forbids one of them.
@@ -282,7 +291,7 @@ class Catalog:
 def _without_restricted(
     requested: Sequence[AddressSource], service: Service, namespace: Mapping[str, str] | None
 ) -> Sequence[AddressSource]:
-    """Removes the restricted pools that do not select a Service. Raises `WaitError` if no source remains."""
+    """Removes the pools whose selectors deny a Service. Raises `WaitError` if no source remains."""
     client = _client_of(service, namespace)
     denials = {source: _denial(source, service, client, Specified.POOL) for source in requested}
     if allowed := [source for source, denial in denials.items() if denial is None]:

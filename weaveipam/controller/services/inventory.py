@@ -187,7 +187,7 @@ class Inventory:
 
 def _concerns_services(table: PoolDefinition) -> bool:
     """Returns whether a pool matters to Services that do not specify it. A group can overlap any pool."""
-    return bool(table.get("services") or table.get("restricted"))
+    return bool(table.get("services") or table.get("restricted") or table.get("namespace_selector"))
 
 
 def _addresses_of(node: Object) -> list[str]:

@@ -84,7 +84,7 @@ def _without_denied(
     """
     Removes the pools that a pod may not use even if it specifies them, or returns a `Refusal`.
 
-    If a restricted pool selects by a label that is unknown, the refusal makes the pod wait for its labels.
+    If a selector that applies needs a label that is unknown, the refusal makes the pod wait for its labels.
     """
     allowed: list[str] = []
     denials: list[str] = []

@@ -125,6 +125,10 @@ def _access(pool: Pool) -> str:
     is_manual = (pool.manual and "range" not in anybody) or pool.service_selector == BY_NAME_LABEL
     if selected and pool.restricted:
         return f"only {selected} (restricted)" + (", on request (manual)" if is_manual else "")
+    if pool.namespace_selector:
+        anybody += f" in namespaces with {pool.namespace_selector}"
+        if not (pool.node_selector or pool.pod_selector or pool.service_selector.replace(BY_NAME_LABEL, "")):
+            selected = ""
     if is_manual:
         return f"{anybody}, but only on request (manual)"
     return f"{selected} automatically, and {anybody} on request" if selected else anybody

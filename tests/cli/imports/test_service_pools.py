@@ -62,14 +62,20 @@ def test_pools_that_cannot_be_created(place: Path, more: list[str]) -> None:
     assert "a pool for pods has this name" in rows["p"]["detail"]
 
 
-def test_layer2_is_an_option(place: Path) -> None:
-    """Only `--layer2` selects that mode, and only for layer 2 pools. Without it, the output suggests it."""
+def test_modes_that_add_addresses_to_nodes_need_a_flag(place: Path) -> None:
+    """A layer 2 pool gets `layer2` by default, and a BGP pool has no default."""
     pool = POOL.format("vlan", "198.18.0.0/28")
     words = ["--socket", str(place), "import", "metallb", "-", "--dry-run"]
-    for text, more, mode in ((ALL, [], "local"), (ALL, ["--layer2"], "layer2"), ("", ["--layer2"], "none")):
+    bgp = ALL.replace("L2Advertisement", "BGPAdvertisement")
+    for text, more, mode in (
+        (ALL, [], "layer2"),
+        (ALL, ["--local"], "local"),
+        (bgp, ["--remote"], "remote"),
+        ("", ["--layer2"], "none"),
+    ):
         output = CliRunner().invoke(program, [*words, *more], input=pool + text).stdout
         assert f"services: {mode}" in output
-        assert ("--layer2" in output) is (mode == "local")
+    assert "Add --bgp" in CliRunner().invoke(program, words, input=pool + bgp).stderr
 
 
 def test_a_file_over_the_limit(place: Path, tmp_path: Path) -> None:

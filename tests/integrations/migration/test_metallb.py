@@ -38,7 +38,7 @@ def match(**labels: str) -> Object:
 
 def read(*objects: Object) -> tuple[dict[str, Object], dict[tuple[str, str], str]]:
     """The valid tables by name, and the gaps by object and setting."""
-    setup = read_metallb(objects)
+    setup = read_metallb(objects, bgp=False)
     tables = {parse_pool(table).name: table for table in setup.pools}
     return tables, {gap[:2]: gap.detail for gap in setup.gaps}
 
@@ -48,7 +48,7 @@ def test_the_usual_setup_has_no_gaps() -> None:
     addresses = ["192.0.2.240 - 192.0.2.250", "198.51.100.9/24", "2001:DB8::1-2001:db8::9", "203.0.113.1/32"]
     ranges = ["192.0.2.240-192.0.2.250", "198.51.100.0/24", "2001:db8::1-2001:db8::9", "203.0.113.1"]
     tables, gaps = read(pool(addresses=addresses), made(LAYER_2, "all"), pool(addresses=addresses))
-    assert (tables, gaps) == ({"lan": {"name": "lan", "ranges": ranges, "services": "local"}}, {})
+    assert (tables, gaps) == ({"lan": {"name": "lan", "ranges": ranges, "services": "layer2"}}, {})
     assert not any(part.excluded or part.gateway for part in parse_pool(tables["lan"]).ranges)
 
 
@@ -78,7 +78,7 @@ def test_advertisements_choose_mode_nodes_and_interfaces() -> None:
         made(BGP, "c", ipAddressPools=["routed", "both"], aggregationLength=32, communities=["65535:1"]),
         made("BGPPeer", "router", myASN=64500),
     )
-    modes = {"both": "auto", "labelled": "local", "named": "local", "routed": "remote", "silent": "none"}
+    modes = {"both": "auto", "labelled": "layer2", "named": "layer2", "routed": "remote", "silent": "none"}
     assert {name: table["services"] for name, table in tables.items()} == modes
     assert "announcer_interfaces" not in tables["named"]
     assert "announcer_selector" not in tables["silent"]
@@ -248,7 +248,7 @@ def test_service_selectors_are_refused_on_layer_2() -> None:
 
     unused = made(LAYER_2, "unused", ipAddressPools=["gone"], serviceSelectors=[match(public="yes")])
     tables, _ = read(pool(), made(LAYER_2, "all", serviceSelectors=[{}]), unused)
-    assert tables["lan"]["services"] == "local"
+    assert tables["lan"]["services"] == "layer2"
 
 
 @pytest.mark.parametrize(

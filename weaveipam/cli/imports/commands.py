@@ -281,7 +281,7 @@ def from_whereabouts(
 
 
 @common(
-    "weaveipam import metallb metallb.yaml --layer2 --bgp --dry-run",
+    "weaveipam import metallb metallb.yaml --bgp --dry-run",
     "weaveipam import metallb metallb.yaml --templates | kubectl apply -f -",
     "kubectl get ipaddresspools,l2advertisements,services -A -o yaml | weaveipam import metallb -",
     remote=False,
@@ -290,13 +290,15 @@ def from_whereabouts(
 @_object_files
 @click.option("--dry-run", is_flag=True, help="Show the result for each pool, without creating it.")
 @click.option(
-    "--layer2",
-    is_flag=True,
-    help="Give layer 2 pools the mode layer2 instead of local. Like MetalLB, nodes then add the "
-    "addresses to no interface.",
+    "--layer2/--local",
+    default=True,
+    help="The mode of layer 2 pools. Default: layer2, in which nodes add the addresses to no interface, as "
+    "with MetalLB.",
 )
 @click.option(
-    "--bgp", is_flag=True, help="Give BGP pools the mode bgp, which uses FRR-K8s, instead of remote."
+    "--bgp/--remote",
+    default=None,
+    help="The mode of BGP pools: bgp uses FRR-K8s, and remote a BGP daemon on the nodes. No default.",
 )
 @click.option(
     "--templates",
@@ -310,7 +312,7 @@ def from_metallb(
     files: tuple[IO[bytes], ...],
     dry_run: bool,
     layer2: bool,
-    bgp: bool,
+    bgp: bool | None,
     templates: bool,
     wait: bool,
     max_size: int | None,
@@ -337,7 +339,7 @@ def from_metallb(
             with suppress(Failure):  # the output then says that the classes were not checked
                 objects += _load_objects((), {"Service": ("v1",)})
                 objects += _load_objects((), {metallb.L2_STATUS: metallb.VERSIONS})
-        conversion = metallb.read_metallb(objects, layer2=layer2, bgp=bgp or templates)
+        conversion = metallb.read_metallb(objects, layer2=layer2, bgp=templates or bgp)
     if templates:
         print_templates(conversion)
         return

@@ -107,16 +107,24 @@ def _served_request(service: Service, plan: ServicePlan) -> str:
 
 
 def _announcement_entries(service: Service, plan: ServicePlan) -> list[Announced]:
-    """Returns how nodes announce each address. An address whose source was deleted keeps its old entry."""
-    before = (
-        {entry.address: entry for entry in announced_by(service.item)}
-        if not all(plan.addresses.values())
-        else {}
-    )
-    return [
-        source.announced(ip) if source else before.get(ip.address, Announced(ip.address, "auto"))
-        for ip, source in plan.addresses.items()
-    ]
+    """
+    Returns how nodes announce each address. An address whose source was deleted keeps its old entry.
+
+    A pool without `services` has no mode, so an address keeps the mode that it has, and a new one gets
+    `layer2`.
+    """
+    has_modes = all(source and source.has_mode for source in plan.addresses.values())
+    before = {} if has_modes else {entry.address: entry for entry in announced_by(service.item)}
+    entries = []
+    for ip, source in plan.addresses.items():
+        if source is None:
+            entries.append(before.get(ip.address, Announced(ip.address, "auto")))
+        elif source.has_mode:
+            entries.append(source.announced(ip))
+        else:
+            mode = before[ip.address].mode if ip.address in before else "layer2"
+            entries.append(source.announced(ip)._replace(mode=mode))
+    return entries
 
 
 def status_change(service: Service, plan: ServicePlan, *, is_served: bool) -> Object:

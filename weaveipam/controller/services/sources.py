@@ -141,6 +141,11 @@ class AddressSource:
             reserved = reserved_in(AddressSet({part.family: part.ranges}))
             part.free_list = part.new_free_list(reserved.get(part.family, ()))
 
+    @property
+    def has_mode(self) -> bool:
+        """Whether `mode` was chosen, which it was not for a pool without `services`."""
+        return self.pool is None or bool(self.pool.services)
+
     def announced(self, ip: AddressRange) -> Announced:
         """Returns the entry that tells nodes how to announce one of this source's addresses."""
         subrange = self.subrange_of(ip)

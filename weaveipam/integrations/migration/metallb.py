@@ -76,13 +76,8 @@ BUGGY_BLOCKS_MAX = 4096
 """The most /24 blocks in a range with `avoidBuggyIPs`, because each block needs its own excluded range."""
 _BLOCK = 256
 _NAMESPACE_LABEL = "kubernetes.io/metadata.name"
-_LOCAL_ADVICE = (
-    "local adds each address to a node's interface, and needs announcerInterfaces for a VLAN in which the "
-    "nodes have no address. To announce as MetalLB does, import with --layer2, or "
-    "run `weaveipam pool change NAME --services layer2`"
-)
 _PREPARATION_ADVICE = (
-    "nodes add the addresses of BGP pools to an interface, which can disrupt MicroK8s, Talos and Calico. "
+    "in this mode, nodes add the addresses to an interface, which can disrupt MicroK8s, Talos and Calico. "
     'First follow "Prepare nodes for local and remote mode" in the manual'
 )
 _BGP_ADVICE = "import with --bgp to use FRR-K8s, or set this in a BGP daemon on the nodes, such as BIRD"
@@ -126,17 +121,18 @@ class _Advertisement(NamedTuple):
     """Whether it applies to only some Services of its pools."""
 
 
-def read_metallb(objects: Sequence[Object], *, layer2: bool = False, bgp: bool = False) -> Conversion:
+def read_metallb(objects: Sequence[Object], *, layer2: bool = True, bgp: bool | None = None) -> Conversion:
     """
     Converts MetalLB's objects, checks the `loadBalancerClass` of Services, and ignores other objects.
 
     Pools with only L2Advertisements get the mode `layer2` if that argument is set, and otherwise `local`.
-    Likewise, pools with only BGPAdvertisements get `bgp` or `remote`.
+    Likewise, pools with BGPAdvertisements get `bgp` or `remote`. They are rejected if `bgp` is None.
 
     Raises:
         FormatError: there is no pool, an object is invalid, or weaveipam would advertise addresses or routes
             that MetalLB does not. MetalLB also rejects its entire configuration if one object is invalid.
     """
+    has_chosen, bgp = bgp is not None, bool(bgp)
     by_kind, facts = group_by_kind(objects, VERSIONS, _KINDS | _BGP_KINDS if bgp else _KINDS)
     pools = _by_name(by_kind[POOL])
     if not pools:
@@ -160,12 +156,15 @@ def read_metallb(objects: Sequence[Object], *, layer2: bool = False, bgp: bool =
             }
         if settings["services"] == "local" and layer2:
             settings["services"] = "layer2"
-        elif settings["services"] == "local":
-            facts["mode"] = _LOCAL_ADVICE
+        elif settings["services"] in {"remote", "auto"} and not has_chosen:
+            raise FormatError(
+                f"{name_of(item)} is advertised with BGP. Add --bgp to advertise it through FRR-K8s, or "
+                "--remote to add its addresses to an interface of each node, for a BGP daemon such as BIRD"
+            )
         elif settings["services"] == "bgp":
             facts["templates"] = _TEMPLATES_ADVICE
         elif settings["services"] != "none":
-            facts["BGP"] = _PREPARATION_ADVICE
+            facts["mode" if settings["services"] == "local" else "BGP"] = _PREPARATION_ADVICE
         tables.append({"name": name, **{key: value for key, value in settings.items() if value}})
     templates = _templates(by_kind, tables, by_pool, gaps) if bgp else []
     return Conversion(tables, list(dict.fromkeys(gaps)), facts, dict(_speakers(objects)), templates)

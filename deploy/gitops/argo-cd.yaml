@@ -11,5 +11,7 @@ spec:
     helm:
       valuesObject:
         image: {repository: registry.example.org/weaveipam}
+        podNetwork: {enabled: true}
+        networkPolicy: {enabled: true}
   syncPolicy:
     automated: {prune: true, selfHeal: true}

@@ -26,3 +26,5 @@ spec:
   driftDetection: {mode: enabled}
   values:
     image: {repository: registry.example.org/weaveipam}
+    podNetwork: {enabled: true}
+    networkPolicy: {enabled: true}

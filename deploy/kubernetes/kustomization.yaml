@@ -1,4 +1,4 @@
-# Installs weaveipam as the pod network of a cluster that has none:
+# weaveipam as the pod network, without the NetworkPolicy enforcer that deploy/pod-network adds:
 #
 #   kubectl apply -k deploy/kubernetes
 #

@@ -124,10 +124,10 @@ rules:
     resources: [clusterrolebindings]
     resourceNames: [weaveipam-announce]
     verbs: [list, watch]
-  # For `weaveipam check`: NetworkPolicies that are not enforced.
+  # To find NetworkPolicies that are not enforced, and to block an IP family that the enforcer misses.
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
-    verbs: [list]
+    verbs: [list, watch]
   # For `weaveipam check`: Services that are pending or have a duplicate IP.
   # Do not add `watch`, because that makes the daemons announce Services.
   - apiGroups: [""]

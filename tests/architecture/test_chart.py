@@ -17,10 +17,10 @@ import yaml
 
 from simulations.testbeds.kubernetes.programs import program
 from support.chart import CHART, ROOT, needs_helm
+from weaveipam.config.cluster_facts import ENFORCED_BY, ENFORCER
 from weaveipam.config.config import pools_in
 from weaveipam.config.pools import parse_pool, parse_pools
 from weaveipam.controller.pools.spec import table_of
-from weaveipam.kube.policies import ENFORCED_BY, ENFORCER
 
 pytestmark = [needs_helm, pytest.mark.slow, pytest.mark.computes]
 
@@ -31,8 +31,10 @@ EVERYTHING = (
     "--set=claims.clusterApi=true,claims.metal3=true,claims.webhook=true,podNetwork.ownKeys=true "
     f"--set=monitoring.enabled=true,monitoring.operator=true {NETBOX}"
 )
+CHOICES = ("--set=podNetwork.enabled=true,networkPolicy.enabled=false",)
+"""The values that the chart requires when it cannot read the cluster. Later options override them."""
 MANAGEMENT = "--set=podNetwork.enabled=false"
-POOL = "services.pools[0].name=lan,services.pools[0]"
+POOL = "services.pools[0].name=lan,services.pools[0].services=layer2,services.pools[0]"
 STATE = {"weaveipam-gossip", "weaveipam-cluster", "weaveipam-nodes"}
 STANDARD_LABELS = {
     "helm.sh/chart",
@@ -63,7 +65,12 @@ SWITCHES = {
         "presets/network-policy",
         "presets/migration",
     ],
-    "--set=networkPolicy.enabled=true": ["kubernetes", "presets/network-policy"],
+    "--set=networkPolicy.enabled=true": ["pod-network"],
+    **{
+        f"--set=networkPolicy.enabled=true,distribution={name}": [f"pod-network/{name}"]
+        for name in DISTRIBUTIONS
+        if name != "k3s"
+    },
     "--set=services.enabled=true": ["kubernetes", "services"],
     "--set=services.enabled=true,services.groups=true": [
         "kubernetes",
@@ -130,7 +137,7 @@ def parse(text: str) -> Objects:
 
 def template(options: str, chart: Path = CHART) -> Objects:
     """The objects of the chart, for options that are separated by spaces."""
-    done = helm("template", "weaveipam", chart, *options.split())
+    done = helm("template", "weaveipam", chart, *CHOICES, *options.split())
     assert (0, "") == (done.returncode, done.stderr)
     return parse(done.stdout)
 
@@ -277,7 +284,7 @@ def test_the_package_passes_the_linter_and_equals_the_directory(tmp_path: Path) 
     (package,) = tmp_path.iterdir()
 
     for options in ("", EVERYTHING, f"{MANAGEMENT},claims.metal3=true"):
-        done = helm("lint", "--strict", package, *options.split())
+        done = helm("lint", "--strict", package, *CHOICES, *options.split())
         assert (0, "") == (done.returncode, done.stderr), done.stdout
     assert template(EVERYTHING) == template(EVERYTHING, package)
 
@@ -479,7 +486,7 @@ def test_the_chart_refuses_the_same_ranges_as_the_daemon(other: str, tmp_path: P
     file.write_text(f'[routes]\n[[pool]]\n{first}\n[[pool]]\nname = "b"\n{other}')
     parse_pools("pool", tomllib.loads(file.read_text())["pool"], problems)
 
-    done = helm("template", "weaveipam", CHART, f"--set-file=podNetwork.config={file}")
+    done = helm("template", "weaveipam", CHART, *CHOICES, f"--set-file=podNetwork.config={file}")
 
     assert bool(problems) == bool(done.returncode) == ("the pool b" in done.stderr), (problems, done.stderr)
 
@@ -535,6 +542,12 @@ def test_the_steps_of_the_manual_have_values() -> None:
         assert "Default" == spec["dnsPolicy"]
 
 
+def with_choices(values: dict[str, Any]) -> dict[str, Any]:
+    """Adds the values of `CHOICES`, which an empty key would erase."""
+    choices = {"podNetwork": True, "networkPolicy": False}
+    return values | {key: (values[key] or {}) | {"enabled": value} for key, value in choices.items()}
+
+
 def test_empty_keys_have_their_defaults(tmp_path: Path) -> None:
     """Empty keys get their defaults at every level, also in a subchart, which can be disabled."""
     defaults, expected = yaml.safe_load((CHART / "values.yaml").read_text()), template("")
@@ -543,7 +556,8 @@ def test_empty_keys_have_their_defaults(tmp_path: Path) -> None:
     parent = shutil.copytree(CHART, tmp_path / "parent/charts/weaveipam").parents[1]
     (parent / "Chart.yaml").write_text("{apiVersion: v2, name: parent, version: 1.0.0}")
 
-    for values in (dict.fromkeys(defaults), inner):
+    for empty in (dict.fromkeys(defaults), inner):
+        values = with_choices(empty)
         (parent / "values.yaml").write_text(yaml.safe_dump({"weaveipam": values}))
         assert expected == with_values(values, tmp_path) == template("", parent)
     assert {} == template("--set=weaveipam.enabled=false", parent)
@@ -553,7 +567,8 @@ def test_no_template_depends_on_the_order_of_files(tmp_path: Path) -> None:
     """Helm renders the file whose name sorts last first. Each template works there, even with empty keys."""
     chart = shutil.copytree(CHART, tmp_path / "chart")
     empty = tmp_path / "empty.yaml"
-    empty.write_text(yaml.safe_dump(dict.fromkeys(yaml.safe_load((CHART / "values.yaml").read_text()))))
+    keys = yaml.safe_load((CHART / "values.yaml").read_text())
+    empty.write_text(yaml.safe_dump(with_choices(dict.fromkeys(keys))))
     expected = template("")
 
     for file in sorted((chart / "templates").glob("[!_]*")):
@@ -598,6 +613,7 @@ def test_shared_definitions_can_be_left_out() -> None:
         (f"{POOL}.addresses={{192.0.2.8}}", "services.pools.0.addresses is unknown"),
         (f"{POOL}.fastFailover=yes", "of the type boolean"),
         (f"{POOL}.services=ospf", "one of layer2, bgp, local, remote, auto, none"),
+        ("services.pools[0].name=lan", "Add `services: layer2`"),
         (f"{POOL}.services=auto", "has no addresses"),
         (f"{POOL}.name=pods", "two pools have the name pods"),
         (f"{POOL}.ranges={{192.0.2.8}}", "needs services.enabled"),
@@ -649,7 +665,7 @@ def test_the_oldest_tag_follows_the_chart(version: str, tag: str, status: int, t
     """Only older minor releases are rejected, so patch releases and custom tags work."""
     helm("package", CHART, f"--app-version={version}", f"--destination={tmp_path}")
     (package,) = tmp_path.iterdir()
-    done = helm("template", "weaveipam", package, f"--set-string=image.tag={tag}")
+    done = helm("template", "weaveipam", package, *CHOICES, f"--set-string=image.tag={tag}")
 
     assert (status, bool(status)) == (done.returncode, f"image.tag is {tag}," in done.stderr)
 
@@ -713,11 +729,29 @@ def test_the_enforcer_runs_only_on_switched_nodes_during_a_migration() -> None:
 
 
 def test_the_enforcer_follows_its_values() -> None:
-    """The enforcer follows its values, and also filters IPv6 if pods use it."""
+    """The enforcer follows its values."""
     values = "networkPolicy.enabled=true,networkPolicy.image=mirror:1,networkPolicy.extraArgs={--v=1}"
-    container = containers(template(f"--set={values},podNetwork.ipv6Ranges={{fd00::/64}}"))["kube-router"]
+    container = containers(template(f"--set={values}"))["kube-router"]
 
-    assert ("mirror:1", ["--enable-ipv6=true", "--v=1"]) == (container["image"], container["args"][-2:])
+    assert ("mirror:1", "--v=1") == (container["image"], container["args"][-1])
+
+
+@pytest.mark.parametrize(
+    ("addresses", "flags"),
+    [
+        ("192.0.2.1", ""),
+        ("192.0.2.1,fd00::1", "--enable-ipv6=true"),
+        ("fd00::1", "--enable-ipv6=true --enable-ipv4=false --service-cluster-ip-range=100::/64"),
+    ],
+)
+def test_the_enforcer_filters_the_families_of_its_node(addresses: str, flags: str) -> None:
+    """The container's command adds the flags for the node's addresses before the user's arguments."""
+    command = containers(template("--set=networkPolicy.enabled=true"))["kube-router"]["command"]
+    echo = [word.replace("exec kube-router", "echo") for word in command]
+
+    output = subprocess.check_output([*echo, "--v=1"], env={"NODE_IPS": addresses}, text=True)
+
+    assert [*flags.split(), "--v=1"] == output.split()
 
 
 def test_the_readme_names_each_value() -> None:

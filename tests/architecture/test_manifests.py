@@ -107,7 +107,8 @@ def test_kubectl_understands_the_base(version: str) -> None:
 def test_presets_change_only_addresses_and_places(name: str, tmp_path: Path) -> None:
     """A preset has all objects of the base, with its own settings, directories and permissions."""
     assert modern is not None
-    objects, expected = render(modern, PRESETS / name), base()
+    expected = render(modern, ROOT / "deploy" / "pod-network") if name == "own" else base()
+    objects = render(modern, PRESETS / name)
     for key in objects.keys() - expected.keys():
         assert key[0] == "RoleBinding"
     objects = {key: objects[key] for key in expected}
@@ -131,7 +132,7 @@ def test_components_are_added_where_the_preset_says(tmp_path: Path) -> None:
     assert modern is not None
     shutil.copytree(ROOT / "deploy", tmp_path / "deploy")
     file = tmp_path / "deploy" / "presets" / "own" / "kustomization.yaml"
-    file.write_text(re.sub(r"^# (components:|  - )", r"\1", file.read_text(), flags=re.MULTILINE))
+    file.write_text(re.sub(r"^  # - ", "  - ", file.read_text(), flags=re.MULTILINE))
     objects = render(modern, file.parent)
     agent = containers(objects)["weaveipam"]
     values = {each["name"]: each.get("value") for each in agent["env"]}

@@ -17,7 +17,7 @@ from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.kubernetes.programs import program
 from support.chart import ROOT, needs_helm
 from support.kubernetes_page import Shell, sections
-from support.releases import PREVIOUS, check_out
+from support.releases import PREVIOUS, RELEASE_0_12, check_out
 from weaveipam import __version__
 
 pytestmark = [needs_helm, pytest.mark.slow]
@@ -27,6 +27,7 @@ INSTALL = f"helm install weaveipam {CHART} -n kube-system"
 UPGRADE = f"helm upgrade weaveipam {CHART} -n kube-system --reset-then-reuse-values"
 CLAIMS = "--set claims.metal3=true,claims.webhook=true"
 ADD_ON = "--set podNetwork.enabled=false,services.enabled=true"
+NO_ENFORCER = "--set networkPolicy.enabled=false"
 WORKLOADS = ("daemonset/weaveipam", "deployment/weaveipam-controller")
 POOLS = "crd/weavepools.weaveipam.io"
 OBJECTS = """
@@ -40,6 +41,12 @@ apiVersion: ipam.metal3.io/v1alpha1
 kind: IPPool
 metadata: {name: machines}
 spec: {namePrefix: machines}
+"""
+POLICY = """
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: deny-ingress}
+spec: {podSelector: {}}
 """
 WRITTEN: dict[str, dict[str, Any]] = {
     "secret/weaveipam-gossip": {"data": {"keyring": "a2V5"}},
@@ -62,9 +69,9 @@ class Administrator(Shell):
             "KUBECACHEDIR": str(checkout / "cache"),
         }
 
-    def follow(self, section: str, block: int = 0) -> str:
-        """Runs a block of the Kubernetes guides, without the commands that need nodes."""
-        lines = sections()[section][block].splitlines()
+    def follow(self, section: str, block: int = 0, values: str = "") -> str:
+        """Runs a block of the guides with more Helm values, and without the commands that need nodes."""
+        lines = sections()[section][block].replace(CHART, f"{CHART} {values}").splitlines()
         return self.run("\n".join(line for line in lines if " wait " not in line and " rollout " not in line))
 
     def get(self, name: str) -> Any:
@@ -189,8 +196,9 @@ def test_the_previous_release_is_adopted(user: Administrator) -> None:
     lasting = [*written, "weavepool/fast", "configmap/weaveipam"]
     before = user.contents(*lasting)
 
-    assert "--set-file podNetwork.config=" in user.run(f"{INSTALL} --take-ownership", fails=True)
-    user.follow("From kubectl to Helm")
+    adopt = f"{INSTALL} --take-ownership {NO_ENFORCER}"
+    assert "--set-file podNetwork.config=" in user.run(adopt, fails=True)
+    user.follow("From kubectl to Helm", values=NO_ENFORCER)
 
     assert before == user.contents(*lasting)
     # kubectl would change nothing, so no object has kept a field of the previous release.
@@ -218,13 +226,14 @@ def test_the_values_of_the_previous_chart_can_be_reused(user: Administrator) -> 
 
 def test_a_pipeline_prunes_and_keeps_the_data(user: Administrator) -> None:
     """A pipeline prunes the objects of a disabled feature, but keeps the encryption key and the cluster."""
-    user.run("echo 'services: {enabled: true}' > values.yaml")
+    choices = "podNetwork: {enabled: true}, networkPolicy: {enabled: false}"
+    user.run(f"echo '{{services: {{enabled: true}}, {choices}}}' > values.yaml")
     user.follow("Deploy from a CI pipeline")
     user.write(WRITTEN)
     before = user.contents(*WRITTEN)
     assert "configmap/weaveipam-services" in user.left()
 
-    user.run("echo 'services:' > values.yaml")
+    user.run(f"echo '{{services: null, {choices}}}' > values.yaml")
     user.follow("Deploy from a CI pipeline")
 
     assert "configmap/weaveipam-services" not in user.left()
@@ -276,7 +285,7 @@ def test_an_upgrade_can_be_undone(user: Administrator) -> None:
     user.write(WRITTEN)
     before = user.contents(*WRITTEN, *WORKLOADS)
 
-    user.follow("Upgrade")
+    user.follow("Upgrade", values=NO_ENFORCER)
     assert before != user.contents(*WRITTEN, *WORKLOADS)
     user.run(f"cd previous; {UPGRADE}")
 
@@ -321,19 +330,19 @@ def test_a_bundled_pod_network_keeps_its_addresses(user: Administrator) -> None:
         assert "would allocate the same addresses" in user.run(install, fails=True)
         user.run(f"{install} --set 'podNetwork.ranges={{10.41.0.0/16}}'")
         user.run(f"{install} {ADD_ON}")
+        user.run(f"kubectl -n kube-system delete daemonset {daemons}")
 
 
 def test_layer2_needs_no_preparation_of_microk8s(user: Administrator) -> None:
-    """A pool in the values is `local` by default, and the notes warn of that and of MicroK8s's restarts."""
+    """The notes warn of MicroK8s's restarts only if a pool adds addresses to the host."""
     command = (
         f"{INSTALL} --dry-run --set distribution=microk8s,podNetwork.enabled=false,services.enabled=true"
     )
-    for mode, more in (("local", ""), ("layer2", ', "services": "layer2"')):
-        pools = f'[{{"name": "lan", "ranges": ["192.0.2.0/28"]{more}}}]'
+    for mode in ("local", "layer2"):
+        pools = f'[{{"name": "lan", "ranges": ["192.0.2.0/28"], "services": "{mode}"}}]'
         output = user.run(f"{command} --set-json 'services.pools={pools}'")
         assert f'services = "{mode}"' in output
-        for note in ("no-cert-reissue", "pool lan does not set `services`"):
-            assert (note in output) is (mode == "local")
+        assert ("no-cert-reissue" in output) is (mode == "local")
 
 
 def test_the_pod_network_needs_a_safe_method_of_calico(user: Administrator) -> None:
@@ -348,12 +357,12 @@ def test_the_pod_network_needs_a_safe_method_of_calico(user: Administrator) -> N
     user.run(f"{INSTALL} --dry-run=server --set podNetwork.enabled=false,services.enabled=true")
     user.run(f"{INSTALL} --dry-run=server --set cleanNodes=true")
     user.run(f"{set_env} IP_AUTODETECTION_METHOD=kubernetes-internal-ip")
-    user.run(install)
+    user.run(f"{install} --set networkPolicy.enabled=true")
 
 
 def test_an_adoption_drops_no_setting(user: Administrator) -> None:
     """An adoption fails and names the missing values. With those values, it adopts all parts and CRDs."""
-    user.run(r"sed -i -E 's/^# (components:|  - ..\/keys)/\1/' deploy/presets/own/kustomization.yaml")
+    user.run(r"sed -i -E 's/# (- ..\/keys)/\1/' deploy/presets/own/kustomization.yaml")
     user.run("sed -i s,../../kubernetes,../microk8s, deploy/presets/own/kustomization.yaml")
     user.run("kubectl apply -k deploy/presets/own; kubectl apply -f deploy/claims/metal3.yaml")
     user.write(WRITTEN)
@@ -424,7 +433,11 @@ def test_an_add_on_can_change_its_features_but_not_its_mode(user: Administrator)
     assert before == user.contents(*WORKLOADS)
 
 
-@pytest.mark.parametrize("values", ["", f"{CLAIMS},podNetwork.enabled=false"], ids=["none", "only claims"])
+@pytest.mark.parametrize(
+    "values",
+    [f"--set podNetwork.enabled=true {NO_ENFORCER}", f"{CLAIMS},podNetwork.enabled=false"],
+    ids=["pod network", "only claims"],
+)
 def test_a_first_apply_cannot_change_the_mode_of_an_add_on(user: Administrator, values: str) -> None:
     """The workloads are rejected although the apply, like Argo CD's first one, keeps their selectors."""
     user.run(f"{INSTALL} {ADD_ON}")
@@ -454,4 +467,47 @@ def test_weave_net_needs_other_ports(user: Administrator) -> None:
 
     advice = "--set ports.gossip=7783,ports.http=7784"
     assert advice in user.run(INSTALL, fails=True)
-    user.run(f"{INSTALL} {advice}")
+    user.run(f"{INSTALL} {advice} {ADD_ON}")
+
+
+def has_enforcer(user: Administrator) -> bool:
+    """Whether the release runs kube-router."""
+    return "daemonset.apps/weaveipam-network-policy" in user.left()
+
+
+def test_a_new_pod_network_gets_the_enforcer_and_keeps_it(user: Administrator) -> None:
+    """Neither the install nor an upgrade needs a value, also if policies were created first."""
+    user.run(f"kubectl create -f - <<< '{POLICY}'")
+    user.run(INSTALL)
+    assert has_enforcer(user)
+    user.run(UPGRADE)
+    assert has_enforcer(user)
+
+
+def test_dormant_policies_take_effect_only_on_request(user: Administrator, tmp_path: Path) -> None:
+    """An upgrade from 0.12.0, a migration, a replaced network and `helm template` all require a value."""
+    asks = "set networkPolicy.enabled=true"
+    assert asks in user.run(f"helm template {CHART} --set podNetwork.enabled=true", fails=True)
+    migration = "--set podNetwork.migration=true --set 'podNetwork.ranges={10.245.0.0/16}'"
+    assert asks in user.run(f"{INSTALL} {migration}", fails=True)
+    user.imitate("kube-flannel-ds")
+    user.run(f"kubectl create -f - <<< '{POLICY}'")
+    assert asks in user.run(f"{INSTALL} --set podNetwork.enabled=true", fails=True)
+
+    released = check_out(RELEASE_0_12, tmp_path / "released", CHART)
+    user.run(f"helm install weaveipam {released / CHART} -n kube-system")
+    assert asks in user.run(UPGRADE, fails=True)
+    user.run(f"{UPGRADE} --set networkPolicy.enabled=false")
+    user.run(UPGRADE)
+    assert not has_enforcer(user)
+
+
+def test_a_second_pod_network_needs_a_choice(user: Administrator) -> None:
+    """Beside Flannel, or without access to the cluster, a forgotten value installs nothing."""
+    asks = "To keep that network, set podNetwork.enabled=false"
+    assert asks in user.run(f"helm template {CHART} --set networkPolicy.enabled=false", fails=True)
+    user.imitate("kube-flannel-ds")
+    assert asks in user.run(f"{INSTALL} --set services.enabled=true", fails=True)
+
+    user.run(f"{INSTALL} {ADD_ON}")
+    assert not has_enforcer(user)

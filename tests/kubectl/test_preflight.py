@@ -436,7 +436,7 @@ def test_a_feature_is_added_to_a_release(user: Operator) -> None:
     user.init("10.244.0.0/16")
     user.create(node())
     install, _ = user.preflight(f"pod-network {IMAGE}")
-    assert {*install.split()} <= {*sections()["Install"][0].split()}
+    assert {*install.split()} <= {"networkPolicy.enabled=true", *sections()["Install"][0].split()}
     user.run(install.replace("install weaveipam", "install ipam"))
     read_values = "helm get values ipam -n kube-system -o json"
     before = json.loads(user.run(read_values))
@@ -445,6 +445,29 @@ def test_a_feature_is_added_to_a_release(user: Operator) -> None:
     user.run(user.preflight("services")[0])
 
     assert before | {"services": {"enabled": True}} == json.loads(user.run(read_values))
+
+
+@needs_helm
+@pytest.mark.slow
+def test_an_upgrade_keeps_the_effect_of_policies_and_names_unselected_holders(user: Operator) -> None:
+    """A pod network without an enforcer gets none, and a Service in another team's pool is listed."""
+    user.run("helm install weaveipam deploy/helm/weaveipam -n kube-system --set networkPolicy.enabled=false")
+    user.run("kubectl wait crd/weavepools.weaveipam.io --for condition=Established")
+    spec = {"ranges": ["192.0.2.240-192.0.2.249"], "namespaceSelector": "kubernetes.io/metadata.name=default"}
+    user.create(
+        {"apiVersion": "weaveipam.io/v1", "kind": "WeavePool", "metadata": {"name": "shop"}, "spec": spec}
+    )
+    for namespace, address in (("default", "192.0.2.240"), ("kube-system", "192.0.2.241")):
+        status = json.dumps({"status": {"loadBalancer": {"ingress": [{"ip": address}]}}})
+        user.run(f"kubectl -n {namespace} create service loadbalancer web --tcp=80")
+        user.run(f"kubectl -n {namespace} patch service web --subresource=status -p '{status}'")
+
+    command, report = user.preflight("pod-network")
+    user.run("kubectl delete weavepool/shop; kubectl -n default delete service/web")
+    user.run("helm uninstall weaveipam -n kube-system")
+
+    assert "--set networkPolicy.enabled=false" in command
+    assert "unless you widen the selector: Service kube-system/web." in report
 
 
 @needs_helm

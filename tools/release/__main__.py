@@ -48,7 +48,7 @@ def write(image: Image, directory: Path, download_url: str, source_url: str) -> 
     helm, kubectl = find_tool("helm"), find_tool("kubectl")
     if problem := version.problem(version.ROOT, __version__):
         raise ReleaseError(problem)
-    texts = manifests.files(image) | manifests.render_add_ons(kubectl, image) | provider.files(image)
+    texts = manifests.files(image) | manifests.render_patched(kubectl, image) | provider.files(image)
     directory.mkdir(parents=True)
     for name, text in texts.items():
         (directory / name).write_text(text)

@@ -13,17 +13,18 @@ from weaveipam import __version__
 
 DEPLOY = ROOT / "deploy"
 _FILES = {
-    "weaveipam.yaml": ("kubernetes", "a pod network for a cluster that has none"),
+    "weaveipam.yaml": ("kubernetes", "a pod network without a NetworkPolicy enforcer"),
     "weaveipam-services.yaml": ("services", "addresses for Services of type LoadBalancer"),
     "weaveipam-uninstall.yaml": ("kubernetes/uninstall", "cleans the nodes after you have deleted the rest"),
 }
 """The source directory and the purpose of each manifest, by file name."""
-_ADD_ONS = {
-    "services": "LoadBalancer Services",
-    "secondary-networks": "IPAM for Multus networks",
-    "all": "LoadBalancer Services and IPAM for Multus networks",
+_PATCHED = {
+    "pod-network": "a pod network for a cluster that has none",
+    "addon/services": "LoadBalancer Services beside another pod network",
+    "addon/secondary-networks": "IPAM for Multus networks beside another pod network",
+    "addon/all": "LoadBalancer Services and IPAM for Multus networks beside another pod network",
 }
-"""The installable directories in `deploy/addon/`, and what each provides."""
+"""The directories in `deploy/` whose manifests need Kustomize, and what each provides."""
 
 
 def joined(*names: str, image: Image) -> str:
@@ -46,19 +47,18 @@ def files(image: Image) -> dict[str, str]:
     }
 
 
-def render_add_ons(kubectl: str, image: Image) -> dict[str, str]:
+def render_patched(kubectl: str, image: Image) -> dict[str, str]:
     """
-    Returns the manifest of each add-on by file name, rendered with Kustomize because add-ons use patches.
+    Returns the content of each manifest that needs Kustomize, by file name.
 
     Raises:
         subprocess.CalledProcessError: kubectl has failed, and has printed the reason.
     """
     rendered = {}
-    for directory, features in _ADD_ONS.items():
-        name = f"weaveipam-addon-{directory}.yaml"
-        command = [kubectl, f"--kubeconfig={os.devnull}", "kustomize", str(DEPLOY / "addon" / directory)]
+    for directory, purpose in _PATCHED.items():
+        name = f"weaveipam-{directory.replace('/', '-')}.yaml"
+        command = [kubectl, f"--kubeconfig={os.devnull}", "kustomize", str(DEPLOY / directory)]
         text = subprocess.check_output(command, text=True)  # noqa: S603 - run without a shell
-        purpose = f"{features} beside another pod network"
         rendered[name] = _header(name, purpose) + _with_image(text, image)
     return rendered
 

@@ -332,6 +332,10 @@ TEMPLATE_LABEL = "weaveipam.io/template"
 """A label that no node has. An FRRConfiguration whose `nodeSelector` requires it is a BGP template."""
 EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
 """The label of the nodes that announce no Service address."""
+ENFORCED_BY = "weaveipam.io/policies-enforced-by"
+"""An annotation on weaveipam's DaemonSet. Any non-empty value declares that NetworkPolicies are enforced."""
+ENFORCER = "weaveipam-network-policy"
+"""The DaemonSet in deploy/presets/network-policy. That preset also sets `ENFORCED_BY` to this name."""
 K3S_ARGUMENTS = "k3s.io/node-args"
 """The annotation in which K3s lists the flags with which it runs on a Node."""
 HEALTH_PORT = 10256
@@ -717,6 +721,22 @@ class Cluster:
         return UNRECOGNIZED if is_ready else ""
 
     @cached_property
+    def has_built_in_enforcer(self) -> bool:
+        """Whether K3s enforces NetworkPolicies in its own process."""
+        return self.distribution == "k3s" and not is_true(self.server_flag("disable-network-policy"))
+
+    @cached_property
+    def declared_enforcer(self) -> str:
+        """The enforcer of NetworkPolicies that weaveipam's DaemonSet names."""
+        metadata = self.reader.get("daemonset/weaveipam").get("metadata", {})
+        return str(metadata.get("annotations", {}).get(ENFORCED_BY, ""))
+
+    @cached_property
+    def policy_count(self) -> int:
+        """The number of NetworkPolicies."""
+        return len(self.reader.items("networkpolicies.networking.k8s.io", "--all-namespaces"))
+
+    @cached_property
     def pod_cidrs(self) -> list[Cidr]:
         """The cluster's pod CIDRs. kube-proxy's come last, because they may be wider."""
         if self.distribution == "openshift":
@@ -938,6 +958,61 @@ def join_cidrs(cidrs: list[Cidr]) -> str:
     return ",".join(map(str, cidrs))
 
 
+# weaveipam.kubectl.preflight.unselected
+
+NETWORK_STATUS = "k8s.v1.cni.cncf.io/network-status"
+"""The annotation in which Multus lists the addresses of all interfaces of a pod."""
+
+
+def unselected_holders(reader: Reader) -> dict[str, list[str]]:
+    """
+    Returns such holders as `KIND NAMESPACE/NAME`, by the name of the pool.
+
+    Restricted pools are skipped, because they have always rejected these holders' replacements.
+    """
+    pools = [
+        pool
+        for pool in reader.items("weavepools.weaveipam.io")
+        if pool["spec"].get("namespaceSelector") and not pool["spec"].get("restricted")
+    ]
+    holders = [*_holders(reader)] if pools else []
+    found = {}
+    for pool in pools:
+        namespaces = reader.items("namespaces", f"--selector={pool['spec']['namespaceSelector']}")
+        selected, cidrs = {it["metadata"]["name"] for it in namespaces}, [*_cidrs(pool["spec"])]
+        names = [
+            f"{item['kind']} {qualified_name(item)}"
+            for item, addresses in holders
+            if item["metadata"]["namespace"] not in selected
+            and any(address[0] in cidr for address in addresses for cidr in cidrs)
+        ]
+        if names and "namespaces" not in reader.forbidden:
+            found[pool["metadata"]["name"]] = names
+    return found
+
+
+def _holders(reader: Reader) -> Iterator[tuple[Object, list[Cidr]]]:
+    for service in reader.items("services", "--all-namespaces"):
+        yield service, parse_cidrs(",".join(status_addresses(service)))
+    for pod in reader.items("pods", "--all-namespaces", "--field-selector=status.phase=Running"):
+        addresses = [entry["ip"] for entry in pod["status"].get("podIPs", ())]
+        with suppress(ValueError, TypeError, AttributeError):  # the pod's owner can write the annotation
+            networks = json.loads(pod["metadata"].get("annotations", {}).get(NETWORK_STATUS, "[]"))
+            addresses += [str(address) for network in networks for address in network.get("ips", ())]
+        if not pod["spec"].get("hostNetwork"):
+            yield pod, parse_cidrs(",".join(addresses))
+
+
+def _cidrs(spec: Object) -> Iterator[Cidr]:
+    for text in (*spec.get("ranges", ()), *(subnet["range"] for subnet in spec.get("subnets", ()))):
+        first, dash, last = text.replace(" ", "").partition("-")
+        if not dash:
+            yield from parse_cidrs(first)
+            continue
+        with suppress(ValueError, TypeError):  # the controller has rejected such a pool
+            yield from summarize_address_range(ip_address(first), ip_address(last))
+
+
 # weaveipam.kubectl.preflight.rules
 
 FEATURES = {"pod-network": "podNetwork", "services": "services", "secondary-networks": "secondaryNetworks"}
@@ -951,6 +1026,12 @@ MIGRATIONS = {
     UNRECOGNIZED: "Another controller overwrites the address",
 }
 """The heading in the manual for each other load balancer."""
+MIGRATION_ENFORCES = {"Flannel": False, "Calico": True, "Canal": True, "Weave Net": True}
+"""The pod networks that a live migration can replace, and whether each enforces NetworkPolicies."""
+ASSUMED_SERVICE_CIDR = "10.96.0.0/12"
+"""
+The Service CIDR that kube-router assumes. It matters only for IPVS, where Service traffic enters the host.
+"""
 
 
 @dataclass
@@ -1019,6 +1100,12 @@ def _choose_pod_cidrs(cluster: Cluster, plan: Plan) -> None:
             'pod-network. To replace Flannel, Calico or Weave Net, follow "Live migration of the pod '
             'network" in the manual. For a new cluster, see "Kubernetes distributions".'
         )
+        if cluster.pod_network in MIGRATION_ENFORCES:
+            is_needed = MIGRATION_ENFORCES[cluster.pod_network] and not cluster.has_built_in_enforcer
+            plan.notes.append(
+                f"In a migration, set networkPolicy.enabled={str(is_needed).lower()}, which keeps the effect "
+                "of NetworkPolicies as it is."
+            )
         return
     plan.pod_cidrs = plan.pod_cidrs or cluster.pod_cidrs
     if "nodes" in cluster.reader.forbidden:
@@ -1030,6 +1117,30 @@ def _choose_pod_cidrs(cluster: Cluster, plan: Plan) -> None:
         plan.pod_cidrs = parse_cidrs(default)
         plan.notes.append(f"No pod CIDR was found, so pods get {default}. To choose another, use --pod-cidr.")
     plan.values["podNetwork.ranges"] = [str(cidr) for cidr in plan.pod_cidrs]
+
+
+def _choose_enforcer(cluster: Cluster, plan: Plan) -> None:
+    """Enables the enforcer for a new pod network, and keeps the effect of policies in an existing one."""
+    if cluster.pod_network == "weaveipam":
+        if cluster.declared_enforcer or cluster.has_built_in_enforcer:
+            return
+        is_enabled = False
+    elif "pod-network" in plan.features and plan.has_command:
+        is_enabled = not cluster.has_built_in_enforcer and not (cluster.pod_network and cluster.policy_count)
+        uses_ipvs = cluster.proxy is not None and cluster.proxy.mode == "ipvs"
+        if is_enabled and uses_ipvs and join_cidrs(cluster.service_cidrs) not in {"", ASSUMED_SERVICE_CIDR}:
+            first = {cidr.version: cidr for cidr in reversed(cluster.service_cidrs)}
+            plan.values["networkPolicy.extraArgs"] = [
+                f"--service-cluster-ip-range={it}" for it in first.values()
+            ]
+    else:
+        return
+    plan.values["networkPolicy.enabled"] = is_enabled
+    if not (is_enabled or cluster.has_built_in_enforcer) and cluster.policy_count:
+        plan.notes.append(
+            "The cluster's NetworkPolicies may never have been in force, so these values do not enforce "
+            "them. Review them, and then set networkPolicy.enabled to true."
+        )
 
 
 def _find_overlap(cluster: Cluster, cidrs: list[Cidr], pod_cidrs: list[Cidr]) -> str:
@@ -1209,11 +1320,21 @@ def _fit_multus(cluster: Cluster, plan: Plan) -> None:
         )
 
 
+def _name_unselected_holders(cluster: Cluster, plan: Plan) -> None:
+    for pool, holders in unselected_holders(cluster.reader).items():
+        plan.notes.append(
+            f"The namespaceSelector of pool {pool} excludes these holders of its addresses. They keep them, "
+            f"but their replacements will be refused, unless you widen the selector: {', '.join(holders)}."
+        )
+
+
+_ALWAYS = "always"
 RULES: tuple[tuple[Callable[[Cluster, Plan], None], set[str]], ...] = (
     (_require_pod_network, {"services", "secondary-networks"}),
     (_require_distinct_addresses, set(FEATURES)),
     (_choose_pod_cidrs, {"pod-network"}),
     (_avoid_overlaps, {"pod-network"}),
+    (_choose_enforcer, {_ALWAYS}),
     (_prepare_distribution, {"pod-network"}),
     (_warn_about_modules, {"pod-network", "services"}),
     (_find_proxy, {"pod-network", "services"}),
@@ -1225,6 +1346,7 @@ RULES: tuple[tuple[Callable[[Cluster, Plan], None], set[str]], ...] = (
     (_name_migrations, {"services"}),
     (_name_servicelb_leftovers, {"services"}),
     (_fit_multus, {"secondary-networks"}),
+    (_name_unselected_holders, {_ALWAYS}),
 )
 """The rules in the order in which they run, each with the features that need it."""
 
@@ -1233,7 +1355,7 @@ def make_plan(
     cluster: Cluster, features: list[str], pod_cidrs: list[Cidr], service_ranges: dict[str, list[Cidr]]
 ) -> Plan:
     """Applies the rules for these features. A pod network that weaveipam already provides stays as it is."""
-    plan, checked = Plan(features, pod_cidrs, service_ranges), set(features)
+    plan, checked = Plan(features, pod_cidrs, service_ranges), {*features, _ALWAYS}
     _enable_features(cluster, plan)
     if cluster.pod_network == "weaveipam":
         checked.discard("pod-network")

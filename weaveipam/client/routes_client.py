@@ -39,6 +39,10 @@ class RoutesClient(Client):
         """Returns the members of the cluster."""
         return self._run(api.MEMBERS)
 
+    def isolated_pods(self) -> dict[str, list[str]]:
+        """Returns the addresses of each local pod that a NetworkPolicy selects, by `NAMESPACE/NAME`."""
+        return cast("dict[str, list[str]]", self._transport.ask("GET", target_of("pods", "isolated")))
+
     def route_changes(self, pools: str | None, after: str | None, wait_s: float) -> responses.RoutingChanges:
         """
         Returns how the routing view has changed since the response whose `last` was `after`.

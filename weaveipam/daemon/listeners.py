@@ -33,7 +33,7 @@ from weaveipam.daemon.http.check import FINDINGS, report_routes
 from weaveipam.daemon.http.describe.report import WORKLOADS
 from weaveipam.daemon.http.events import EVENTS
 from weaveipam.daemon.http.holders import ELECTION
-from weaveipam.daemon.http.pods import FIND_PODS
+from weaveipam.daemon.http.pods import FIND_PODS, ISOLATED_PODS
 from weaveipam.daemon.http.replies import WARN_OF_HOLDER, WarnOfHolder
 from weaveipam.daemon.http.routes import CHANGE_WAITER
 from weaveipam.daemon.http.tls import Certificate
@@ -87,6 +87,7 @@ class Backend(NamedTuple):
         app[WORKLOADS] = self.kubernetes.workloads
         app[PREVIEW] = self.kubernetes.preview
         app[FIND_PODS] = self.kubernetes.find_pods
+        app[ISOLATED_PODS] = self.kubernetes.isolated_pods
         app[FINDINGS] = self.findings
         app[EVENTS] = reporter.recent
         warn: WarnOfHolder = partial(warn_of_holder, sandboxes)

@@ -9,17 +9,13 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from weaveipam.config.cluster_facts import K3S_ARGUMENTS
+from weaveipam.config.cluster_facts import ENFORCED_BY, ENFORCER, K3S_ARGUMENTS
 from weaveipam.config.go_flags import is_true, parse_server_flags
 from weaveipam.kube.client import DAEMON_SETS, Kind, NotFoundError, Object, Reader
 from weaveipam.kube.migration import is_migrating, is_switched
 
 POLICIES = Kind("networkpolicies", "networking.k8s.io", name="NetworkPolicy")
 DAEMON_SET = "weaveipam"
-ENFORCED_BY = "weaveipam.io/policies-enforced-by"
-"""An annotation on weaveipam's DaemonSet. Any non-empty value declares that policies are enforced."""
-ENFORCER = "weaveipam-network-policy"
-"""The DaemonSet in deploy/presets/network-policy. That preset also sets `ENFORCED_BY` to this name."""
 
 
 class Enforcement(NamedTuple):

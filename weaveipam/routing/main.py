@@ -33,6 +33,7 @@ from weaveipam.routing.firewall.stale_flows import PortChanges
 from weaveipam.routing.kernel.iptables import IptablesError
 from weaveipam.routing.kernel.netlink import Netlink
 from weaveipam.routing.model import Port, View
+from weaveipam.routing.pods import policy_gap
 from weaveipam.routing.pods.departed_pods import DepartedPods
 from weaveipam.routing.pods.host import Host, ReconcileResult
 from weaveipam.routing.pods.host_ports import HostPorts
@@ -182,6 +183,7 @@ class RoutesLoop:
                 had_tunnel = find_device(netlink) > 0
                 filter_tunnel = partial(self._filter_tunnel, had_tunnel=had_tunnel)
                 threading.Thread(target=filter_tunnel, name="tunnel", daemon=True).start()
+                threading.Thread(target=self._close_policy_gap, name="policies", daemon=True).start()
             self._owners.start()
             service_host = ServiceHost(self._config, Netlink())
             self._announcer.start(service_host)
@@ -381,6 +383,15 @@ class RoutesLoop:
                 exemption = self._tracking.exemption
                 sources.reconcile(outcome.tunnel, view, outcome.prefixes, exemption, time.monotonic())
             self._filter_due.wait(ROUND_S if outcome and outcome.tunnel else CHECK_S)
+
+    def _close_policy_gap(self) -> None:
+        """Blocks what the policy enforcer misses. Has its own thread, because it calls iptables."""
+        gap = policy_gap.PolicyGap(self._client.isolated_pods, self._log)
+        while True:
+            if self._outcome is not None:
+                gap.reconcile(self._outcome.prefixes, time.monotonic())
+            is_idle = self._outcome is not None and gap.version is None
+            time.sleep(policy_gap.DETECT_S if is_idle else policy_gap.POLL_S)
 
     def _wait_for_round(self, netlink: Netlink, events: RouteEvents, host: Host, nodes: int) -> str:
         """Waits until a full reconciliation is due, and returns why."""

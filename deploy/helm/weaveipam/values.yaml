@@ -25,7 +25,9 @@ k8sServicePort: 6443
 podNetwork:
   # If false, the cluster keeps its pod network, and `ranges`, `ipv6Ranges`, `mode` and `mtu` are ignored.
   # Daemons then run only if services, secondaryNetworks, netbox, grpc or monitoring is enabled.
-  enabled: true
+  # Defaults to true if the cluster evidently has no pod network, or if a value such as `ranges` needs one.
+  # Otherwise a first install requires a value.
+  enabled: null
   # The pod CIDRs, such as [10.244.0.0/16, "fd00:32::/64"].
   # Defaults to the distribution's pod CIDR, or else 10.32.0.0/13.
   ranges: []
@@ -92,7 +94,9 @@ controller:
 
 # Enforces NetworkPolicies by running kube-router in firewall-only mode on each node with a daemon.
 networkPolicy:
-  enabled: false
+  # Defaults to true for a new pod network, unless K3s enforces policies. A migration, an upgrade of a cluster
+  # without an enforcer, and `helm template` require a value, so that no policy takes effect by surprise.
+  enabled: null
   # A full image reference, for example in your mirror. Defaults to the pinned release on docker.io.
   image: ""
   # Extra arguments for kube-router, such as [--service-cluster-ip-range=10.43.0.0/16].
@@ -101,8 +105,7 @@ networkPolicy:
 # Assigns and announces external IPs for Services of type LoadBalancer.
 services:
   enabled: false
-  # Each pool has a name and the fields of a WeavePool's spec. Always set `services`, usually to layer2.
-  # If you omit it, the mode is local, which needs the preparations in docs/services/local.md. For example:
+  # Each pool has a name and the fields of a WeavePool's spec. `services` is required, and usually layer2:
   #   - {name: lan, ranges: [192.0.2.200-192.0.2.219], services: layer2}
   pools: []
   # Lets nodes announce addresses despite the label node.kubernetes.io/exclude-from-external-load-balancers.

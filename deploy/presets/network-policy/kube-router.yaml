@@ -85,6 +85,18 @@ spec:
       containers:
         - name: kube-router
           image: docker.io/cloudnativelabs/kube-router:v2.11.1
+          # kube-router refuses to start with a family in which the Node has no address. Its default Service
+          # CIDR is IPv4, so a node with only IPv6 gets the discard prefix instead.
+          command:
+            - sh
+            - -c
+            - |
+              case $NODE_IPS in
+                *,*) set -- --enable-ipv6=true "$@" ;;
+                *:*) set -- --enable-ipv6=true --enable-ipv4=false --service-cluster-ip-range=100::/64 "$@" ;;
+              esac
+              exec kube-router "$@"
+            - kube-router
           args:
             - --run-firewall=true
             - --run-router=false
@@ -96,6 +108,10 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: spec.nodeName
+            - name: NODE_IPS
+              valueFrom:
+                fieldRef:
+                  fieldPath: status.podIPs
           # /healthz succeeds before the first sync, and even if every sync fails. So wait for the rule that a
           # successful sync adds, in either iptables variant, or for the table of --use-nftables-for-netpol.
           startupProbe:

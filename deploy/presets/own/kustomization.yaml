@@ -4,9 +4,11 @@
 #   kubectl apply -k deploy/presets/mine
 resources:
   - ../../kubernetes
-# components:
-#   - ../keys
-#   - ../monitoring
+components:
+  # Remove this line on K3s, or if another program enforces NetworkPolicies.
+  - ../network-policy
+  # - ../keys
+  # - ../monitoring
 images:
   - name: weaveipam
     newName: weaveipam

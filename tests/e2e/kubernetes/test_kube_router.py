@@ -8,9 +8,10 @@ from pathlib import Path
 import pytest
 
 from simulations.testbeds.kubernetes.image import NAME
+from simulations.testbeds.kubernetes.layout import Variant
 from support.chart import ROOT, needs_helm
 from support.kubernetes_page import PODS, WEAVEIPAM, User, cluster_is_closed, sections, user_of_new_cluster
-from support.product_images import KUBE_ROUTER, kube_router_binaries, load_image
+from support.product_images import KUBE_ROUTER, SHIPPED_KUBE_ROUTER, kube_router_binaries, load_image
 
 pytestmark = [
     needs_helm,
@@ -23,6 +24,12 @@ pytestmark = [
 
 WITHOUT_IPSET = f"{KUBE_ROUTER}-without-ipset"
 WEB_SERVERS = PODS.replace('[sleep, "9999"]', "[httpd, -f]")
+IPV6_POOL = """
+apiVersion: weaveipam.io/v1
+kind: WeavePool
+metadata: {name: ipv6}
+spec: {ranges: ["fd00:32::/64"]}
+"""
 DENY_INGRESS = """
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -62,3 +69,38 @@ def test_check_reports_an_enforcer_that_cannot_install_its_rules(user: User) -> 
     user.run("kubectl delete networkpolicy deny-ingress")
     user.repeat(connect)
     cluster_is_closed(user)  # kube-router accepts all packets now, and must not open the gossip port
+
+
+@pytest.mark.parametrize("has_ipv6_nodes", [True, False], ids=["dual-stack-nodes", "ipv4-nodes"])
+def test_a_default_install_enforces_a_policy_in_both_families(tmp_path: Path, has_ipv6_nodes: bool) -> None:
+    """IPv6 from a WeavePool is filtered if the nodes have IPv6, and otherwise blocked for selected pods."""
+    binaries, variant = kube_router_binaries(), Variant(is_dual_stack=has_ipv6_nodes)
+    with user_of_new_cluster("families", 2, tmp_path, NAME, variant, with_enforcer=True) as user:
+        load_image(user, SHIPPED_KUBE_ROUTER, binaries)
+        user.run("helm install weaveipam deploy/helm/weaveipam -n kube-system --wait --timeout=8m")
+        user.apply(IPV6_POOL)
+        user.run("kubectl wait --for=condition=Ready weavepool/ipv6 --timeout=2m")
+        user.run('kubectl annotate namespace default cni.projectcalico.org/ipFamilies=\'["IPv4", "IPv6"]\'')
+        user.apply(WEB_SERVERS)
+        user.pods()
+        client, server = (
+            f"$(kubectl get pod -l app=pods --field-selector spec.nodeName=node-{n} -o name)" for n in "12"
+        )
+        ipv4, ipv6 = (
+            f"kubectl exec {client} -- nc -w 2 {address} 80 -e true"
+            for address in user.run(f"kubectl get {server} -o jsonpath={{.status.podIPs[*].ip}}").split()
+        )
+        user.repeat(f"{ipv4} && {ipv6}")
+
+        user.apply(DENY_INGRESS)
+        user.repeat(f"! {ipv4} && ! {ipv6}")
+        user.apply(DENY_INGRESS.replace("{podSelector: {}}", "{podSelector: {}, ingress: [{}]}"))
+        user.repeat(ipv4)
+        if has_ipv6_nodes:
+            user.repeat(ipv6)
+        else:
+            user.run(ipv6, fails=True)
+            user.repeat(f"{WEAVEIPAM} check --all | grep policy-family-blocked")
+
+        user.run("kubectl delete networkpolicy deny-ingress")
+        user.repeat(f"{ipv4} && {ipv6} && {WEAVEIPAM} check --all")

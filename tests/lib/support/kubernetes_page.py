@@ -192,6 +192,14 @@ def nodes_are_clean(user: User) -> None:
         assert re.findall("weaveipam(?:-veth)?$|proto 87|WEAVEIPAM", left, re.MULTILINE) == []
 
 
+def _omit_enforcer(deploy: Path) -> None:
+    """Makes the chart's default and the kustomizations of the guides leave out the enforcer."""
+    values = deploy / "helm" / "weaveipam" / "values.yaml"
+    values.write_text(re.sub(r"(?s)(\nnetworkPolicy:.*?enabled:) null", r"\1 false", values.read_text()))
+    for path in (deploy / name / "kustomization.yaml" for name in ("pod-network", "presets/own")):
+        path.write_text(re.sub(r"  - \.\./(presets/)?network-policy\n", "", path.read_text()))
+
+
 @contextmanager
 def user_of_new_cluster(
     name: str,
@@ -199,9 +207,18 @@ def user_of_new_cluster(
     checkout: Path,
     image: str = f"registry.example.org/weaveipam:{__version__}",
     variant: Variant | None = None,
+    *,
+    with_enforcer: bool = False,
 ) -> Iterator[User]:
-    """Runs a cluster without a pod network, whose nodes have the image of these sources as `image`."""
+    """
+    Runs a cluster without a pod network, whose nodes have the image of these sources as `image`.
+
+    The nodes cannot pull kube-router. So the user's checkout installs no enforcer by default, unless
+    `with_enforcer` is set, in which case the test must load that image.
+    """
     shutil.copytree(ROOT / "deploy", checkout / "deploy")
+    if not with_enforcer:
+        _omit_enforcer(checkout / "deploy")
     remove_leftovers()
     cluster = Cluster(f"{name}-{os.getpid()}")
     try:

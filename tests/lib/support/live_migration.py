@@ -245,8 +245,7 @@ def migrate(user: User, old: OldNetwork, *, enforced: bool) -> None:
         as_node=old.masquerades_as_node,
     )
     values = f"ports.gossip=7783,ports.http=7784,networkPolicy.image={KUBE_ROUTER}"
-    if enforced:
-        values += ",networkPolicy.enabled=true"
+    user.environ["ENFORCE"] = str(enforced).lower()
     listeners = weave_net_listeners(second)
 
     with disruption_check.pinging(user.cluster, observe.pods(user.cluster), print):

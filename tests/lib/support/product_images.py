@@ -14,6 +14,9 @@ from support.supplied import supplied
 
 FLANNEL, KUBE_ROUTER = "registry.example.org/flannel:test", "registry.example.org/kube-router:test"
 
+SHIPPED_KUBE_ROUTER = "docker.io/cloudnativelabs/kube-router:v2.11.1"
+"""The name under which the manifests refer to kube-router."""
+
 _WRAPPER_LINKS = {
     f"/usr/sbin/{family}{command}": "/usr/local/bin/iptables-wrapper"
     for family in ("iptables", "ip6tables")

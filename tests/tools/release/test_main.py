@@ -59,7 +59,12 @@ def test_the_checksums_cover_all_files(dist: Path) -> None:
     """There is one wheel, as other targets of `make` expect, and `sha256sum` accepts each file."""
     (wheel,) = dist.glob(f"weaveipam-{__version__}-*.whl")
     names = {wheel.name, f"weaveipam-{__version__}.tar.gz", f"weaveipam-{__version__}.tgz"}
-    names |= {"weaveipam.yaml", "weaveipam-services.yaml", "weaveipam-uninstall.yaml"}
+    names |= {
+        "weaveipam.yaml",
+        "weaveipam-pod-network.yaml",
+        "weaveipam-services.yaml",
+        "weaveipam-uninstall.yaml",
+    }
     names |= {"metadata.yaml", "ipam-components.yaml", "kubectl-weaveipam"}
     names |= {f"weaveipam-addon-{name}.yaml" for name in ("services", "secondary-networks", "all")}
     names |= {"krew-weaveipam.yaml", f"kubectl-weaveipam-{__version__}.tar.gz"}
@@ -92,7 +97,16 @@ def test_all_files_name_the_image(dist: Path, helm: str) -> None:
     texts = [(dist / name).read_text() for name in ("weaveipam.yaml", "weaveipam-uninstall.yaml")]
     texts += [file.read_text() for file in dist.glob("weaveipam-addon-*.yaml")]
     texts.append((dist / "ipam-components.yaml").read_text())
-    texts.append(run(helm, "template", "weaveipam", *dist.glob("*.tgz"), "--namespace=kube-system"))
+    texts.append(
+        run(
+            helm,
+            "template",
+            "weaveipam",
+            "--set=podNetwork.enabled=true,networkPolicy.enabled=false",
+            *dist.glob("*.tgz"),
+            "--namespace=kube-system",
+        )
+    )
 
     assert [{f"{IMAGE}:{__version__}"}] * 7 == [images(text) for text in texts]
 
@@ -103,7 +117,16 @@ def test_the_chart_keeps_its_comments_with_a_tag_and_a_digest(helm: str, tmp_pat
     (package,) = tmp_path.iterdir()
     before = (chart.CHART / "values.yaml").read_text().strip().splitlines()
     after = run(helm, "show", "values", package).strip().splitlines()
-    (image,) = images(run(helm, "template", "weaveipam", package, "--namespace=kube-system"))
+    (image,) = images(
+        run(
+            helm,
+            "template",
+            "weaveipam",
+            "--set=podNetwork.enabled=true,networkPolicy.enabled=false",
+            package,
+            "--namespace=kube-system",
+        )
+    )
 
     assert 3 == sum(old != new for old, new in zip(before, after, strict=True))
     assert image in {f"{IMAGE}:1.10@{DIGEST}", f"{IMAGE}@{DIGEST}"}
@@ -113,7 +136,15 @@ def test_the_chart_accepts_its_own_tag(helm: str, tmp_path: Path) -> None:
     """The tag with which a chart was packaged works, even if it looks like an older release."""
     chart.package(helm, Image.parse(f"{IMAGE}:0.1.0"), tmp_path)
 
-    assert {f"{IMAGE}:0.1.0"} == images(run(helm, "template", "weaveipam", *tmp_path.iterdir()))
+    assert {f"{IMAGE}:0.1.0"} == images(
+        run(
+            helm,
+            "template",
+            "weaveipam",
+            "--set=podNetwork.enabled=true,networkPolicy.enabled=false",
+            *tmp_path.iterdir(),
+        )
+    )
 
 
 @pytest.mark.parametrize("url", ["", DOWNLOADS])

@@ -31,6 +31,7 @@ def objects(text: str) -> list[dict[str, Any]]:
     ("name", "directory"),
     [
         ("weaveipam.yaml", "kubernetes"),
+        ("weaveipam-pod-network.yaml", "pod-network"),
         ("weaveipam-services.yaml", "services"),
         ("weaveipam-uninstall.yaml", "kubernetes/uninstall"),
         ("weaveipam-addon-services.yaml", "addon/services"),
@@ -45,7 +46,7 @@ def test_a_file_has_the_objects_of_its_directory(name: str, directory: str, tmp_
     kustomization = {"resources": [f"deploy/{directory}"], "images": [image]}
     (tmp_path / "kustomization.yaml").write_text(yaml.safe_dump(kustomization))
     rendered = Kubectl(tmp_path / "no-cluster")("kustomize", str(tmp_path))
-    files = FILES | manifests.render_add_ons(find_tool("kubectl"), IMAGE)
+    files = FILES | manifests.render_patched(find_tool("kubectl"), IMAGE)
 
     assert objects(rendered) == objects(files[name])
 

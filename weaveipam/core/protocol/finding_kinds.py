@@ -62,7 +62,7 @@ _NAMES = {
         pod-routes-deleted inspection-failed firewall-incomplete node-address-missing calico-autodetection
         not-probed host-port-conflict kube-proxy-without-pod-cidr bridge-drops-services service-route-missing
         bgp-unavailable bgp-pool-uncovered bgp-copy-refused bgp-session-down bgp-status-unknown
-        host-port-hidden tunnel-source-unexpected
+        host-port-hidden tunnel-source-unexpected policy-family-blocked
     """,
     Kind("kubernetes", "critical", "WeaveipamOutage"): "service-unannounced pod-without-network",
     Kind("kubernetes", "critical", "WeaveipamServicesUnwatched"): "services-unwatched",

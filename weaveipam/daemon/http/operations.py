@@ -584,6 +584,13 @@ _INTERNAL = {
         },
         is_internal=True,
     ),
+    "list_isolated_pods": Operation(
+        "GET /v1/pods/isolated",
+        dict[str, list[str]],
+        "List the addresses of this node's Kubernetes pods that a NetworkPolicy selects, by "
+        "`NAMESPACE/NAME`.",
+        is_internal=True,
+    ),
     "report_node": Operation(
         "POST /v1/announcements",
         responses.Announcements,

@@ -1,4 +1,4 @@
-"""The internal route through which `weaveipam grpc` identifies its clients beside another pod network."""
+"""The internal routes through which `weaveipam grpc` and `weaveipam routes` learn about Kubernetes pods."""
 
 from __future__ import annotations
 
@@ -17,11 +17,19 @@ from weaveipam.errors import WeaveipamError
 FindPods: TypeAlias = Callable[[str, Collection[str], float], Awaitable[list[str]]]
 FIND_PODS: web.AppKey[FindPods | None] = web.AppKey("find_pods")
 """The application key for `PodLocator.find`, which only a daemon on Kubernetes has."""
+ISOLATED_PODS: web.AppKey[Callable[[], dict[str, list[str]] | None]] = web.AppKey("isolated_pods")
+"""The application key for `IsolatedPods.addresses`."""
 
 
 def routes() -> list[web.RouteDef]:
-    """Returns the route `/v1/pods`."""
-    return routes_of(find_pods=_find)
+    """Returns the routes below `/v1/pods`."""
+    return routes_of(find_pods=_find, list_isolated_pods=_list_isolated)
+
+
+async def _list_isolated(request: web.Request, _: Fields) -> web.Response:
+    if (pods := request.app.get(ISOLATED_PODS, dict)()) is None:
+        return await reply(Refusal(Reason.NOT_READY, "the daemon has not read the pods and policies yet"))
+    return as_json(pods)
 
 
 async def _find(request: web.Request, query: Fields) -> web.Response:

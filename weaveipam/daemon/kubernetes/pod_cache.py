@@ -220,6 +220,11 @@ class PodCache:
         """
         return tuple(map(_parse_pod, self._pods.objects.values()))
 
+    @property
+    def is_synced(self) -> bool:
+        """Whether the API server has listed the pods."""
+        return self._pods.synced.is_set()
+
     def is_daemon_ready(self) -> bool:
         """Returns whether this daemon's pod is ready and not being deleted, or True if that is unknown."""
         return not self._daemon_pods or any(self._daemon_pods.values())

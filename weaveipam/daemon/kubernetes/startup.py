@@ -21,6 +21,7 @@ from weaveipam.daemon.kubernetes.bgp.advertiser import Advertiser
 from weaveipam.daemon.kubernetes.bootstrap import Bootstrap
 from weaveipam.daemon.kubernetes.check.checker import Checker
 from weaveipam.daemon.kubernetes.disk_witness import confirm_disk
+from weaveipam.daemon.kubernetes.isolated_pods import IsolatedPods
 from weaveipam.daemon.kubernetes.ledger_writer import LedgerWriter
 from weaveipam.daemon.kubernetes.node_address import addresses_in_pools
 from weaveipam.daemon.kubernetes.node_events import report_wait_reason
@@ -64,6 +65,8 @@ class KubernetesParts(NamedTuple):
     preview: Callable[..., Awaitable[list[AnnouncementPreview]]] | None = None
     find_pods: Callable[[str, Collection[str], float], Awaitable[list[str]]] | None = None
     workloads: WorkloadReader | None = None
+    isolated_pods: Callable[[], dict[str, list[str]] | None] = dict
+    """Returns what `IsolatedPods.addresses` does."""
 
 
 def _calico_detections(node: NodeWatch, pods: PodCache) -> list[CalicoDetection] | None:
@@ -127,7 +130,13 @@ async def start_kubernetes(
     checker = Checker(client, keys, ask, services.announcing, refreshes_fast=config.preset == "test")
     stack.callback(checker.close)
     ledger = LedgerWriter(client, config.name, ask)
-    watches = {"pod cache": pods.follow, "Services": services.follow, "BGP": bgp.run}
+    isolated = IsolatedPods(client, pods, report)
+    watches = {
+        "pod cache": pods.follow,
+        "Services": services.follow,
+        "BGP": bgp.run,
+        "policies": isolated.follow,
+    }
     for name, work in watches.items():
         stop_with(stack, keep_running(name, work))
 
@@ -163,4 +172,5 @@ async def start_kubernetes(
         partial(preview, client, services.read_view),
         PodLocator(client).find,
         WorkloadReader(client),
+        isolated.addresses,
     )

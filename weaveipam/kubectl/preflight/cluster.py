@@ -9,7 +9,7 @@ from functools import cached_property
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from typing import NamedTuple, Union
 
-from weaveipam.config.cluster_facts import EXCLUDED, K3S_ARGUMENTS
+from weaveipam.config.cluster_facts import ENFORCED_BY, EXCLUDED, K3S_ARGUMENTS
 from weaveipam.config.go_flags import is_true, parse_server_flags
 from weaveipam.kubectl.objects import qualified_name, status_addresses
 from weaveipam.kubectl.preflight.presets import PRESET_CIDRS
@@ -194,6 +194,22 @@ class Cluster:
         conditions = (entry for node in self.nodes for entry in node["status"].get("conditions", ()))
         is_ready = any((entry["type"], entry["status"]) == ("Ready", "True") for entry in conditions)
         return UNRECOGNIZED if is_ready else ""
+
+    @cached_property
+    def has_built_in_enforcer(self) -> bool:
+        """Whether K3s enforces NetworkPolicies in its own process."""
+        return self.distribution == "k3s" and not is_true(self.server_flag("disable-network-policy"))
+
+    @cached_property
+    def declared_enforcer(self) -> str:
+        """The enforcer of NetworkPolicies that weaveipam's DaemonSet names."""
+        metadata = self.reader.get("daemonset/weaveipam").get("metadata", {})
+        return str(metadata.get("annotations", {}).get(ENFORCED_BY, ""))
+
+    @cached_property
+    def policy_count(self) -> int:
+        """The number of NetworkPolicies."""
+        return len(self.reader.items("networkpolicies.networking.k8s.io", "--all-namespaces"))
 
     @cached_property
     def pod_cidrs(self) -> list[Cidr]:

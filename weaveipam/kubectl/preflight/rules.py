@@ -15,6 +15,7 @@ from weaveipam.config.cluster_facts import (
 from weaveipam.config.go_flags import is_true
 from weaveipam.kubectl.preflight.cluster import UNRECOGNIZED, Cidr, Cluster, join_cidrs, parse_cidrs
 from weaveipam.kubectl.preflight.presets import DEFAULT_CIDR, PRESET_CIDRS
+from weaveipam.kubectl.preflight.unselected import unselected_holders
 
 FEATURES = {"pod-network": "podNetwork", "services": "services", "secondary-networks": "secondaryNetworks"}
 """The section of the Helm values for each feature."""
@@ -27,6 +28,12 @@ MIGRATIONS = {
     UNRECOGNIZED: "Another controller overwrites the address",
 }
 """The heading in the manual for each other load balancer."""
+MIGRATION_ENFORCES = {"Flannel": False, "Calico": True, "Canal": True, "Weave Net": True}
+"""The pod networks that a live migration can replace, and whether each enforces NetworkPolicies."""
+ASSUMED_SERVICE_CIDR = "10.96.0.0/12"
+"""
+The Service CIDR that kube-router assumes. It matters only for IPVS, where Service traffic enters the host.
+"""
 
 
 @dataclass
@@ -95,6 +102,12 @@ def _choose_pod_cidrs(cluster: Cluster, plan: Plan) -> None:
             'pod-network. To replace Flannel, Calico or Weave Net, follow "Live migration of the pod '
             'network" in the manual. For a new cluster, see "Kubernetes distributions".'
         )
+        if cluster.pod_network in MIGRATION_ENFORCES:
+            is_needed = MIGRATION_ENFORCES[cluster.pod_network] and not cluster.has_built_in_enforcer
+            plan.notes.append(
+                f"In a migration, set networkPolicy.enabled={str(is_needed).lower()}, which keeps the effect "
+                "of NetworkPolicies as it is."
+            )
         return
     plan.pod_cidrs = plan.pod_cidrs or cluster.pod_cidrs
     if "nodes" in cluster.reader.forbidden:
@@ -106,6 +119,30 @@ def _choose_pod_cidrs(cluster: Cluster, plan: Plan) -> None:
         plan.pod_cidrs = parse_cidrs(default)
         plan.notes.append(f"No pod CIDR was found, so pods get {default}. To choose another, use --pod-cidr.")
     plan.values["podNetwork.ranges"] = [str(cidr) for cidr in plan.pod_cidrs]
+
+
+def _choose_enforcer(cluster: Cluster, plan: Plan) -> None:
+    """Enables the enforcer for a new pod network, and keeps the effect of policies in an existing one."""
+    if cluster.pod_network == "weaveipam":
+        if cluster.declared_enforcer or cluster.has_built_in_enforcer:
+            return
+        is_enabled = False
+    elif "pod-network" in plan.features and plan.has_command:
+        is_enabled = not cluster.has_built_in_enforcer and not (cluster.pod_network and cluster.policy_count)
+        uses_ipvs = cluster.proxy is not None and cluster.proxy.mode == "ipvs"
+        if is_enabled and uses_ipvs and join_cidrs(cluster.service_cidrs) not in {"", ASSUMED_SERVICE_CIDR}:
+            first = {cidr.version: cidr for cidr in reversed(cluster.service_cidrs)}
+            plan.values["networkPolicy.extraArgs"] = [
+                f"--service-cluster-ip-range={it}" for it in first.values()
+            ]
+    else:
+        return
+    plan.values["networkPolicy.enabled"] = is_enabled
+    if not (is_enabled or cluster.has_built_in_enforcer) and cluster.policy_count:
+        plan.notes.append(
+            "The cluster's NetworkPolicies may never have been in force, so these values do not enforce "
+            "them. Review them, and then set networkPolicy.enabled to true."
+        )
 
 
 def _find_overlap(cluster: Cluster, cidrs: list[Cidr], pod_cidrs: list[Cidr]) -> str:
@@ -285,11 +322,21 @@ def _fit_multus(cluster: Cluster, plan: Plan) -> None:
         )
 
 
+def _name_unselected_holders(cluster: Cluster, plan: Plan) -> None:
+    for pool, holders in unselected_holders(cluster.reader).items():
+        plan.notes.append(
+            f"The namespaceSelector of pool {pool} excludes these holders of its addresses. They keep them, "
+            f"but their replacements will be refused, unless you widen the selector: {', '.join(holders)}."
+        )
+
+
+_ALWAYS = "always"
 RULES: tuple[tuple[Callable[[Cluster, Plan], None], set[str]], ...] = (
     (_require_pod_network, {"services", "secondary-networks"}),
     (_require_distinct_addresses, set(FEATURES)),
     (_choose_pod_cidrs, {"pod-network"}),
     (_avoid_overlaps, {"pod-network"}),
+    (_choose_enforcer, {_ALWAYS}),
     (_prepare_distribution, {"pod-network"}),
     (_warn_about_modules, {"pod-network", "services"}),
     (_find_proxy, {"pod-network", "services"}),
@@ -301,6 +348,7 @@ RULES: tuple[tuple[Callable[[Cluster, Plan], None], set[str]], ...] = (
     (_name_migrations, {"services"}),
     (_name_servicelb_leftovers, {"services"}),
     (_fit_multus, {"secondary-networks"}),
+    (_name_unselected_holders, {_ALWAYS}),
 )
 """The rules in the order in which they run, each with the features that need it."""
 
@@ -309,7 +357,7 @@ def make_plan(
     cluster: Cluster, features: list[str], pod_cidrs: list[Cidr], service_ranges: dict[str, list[Cidr]]
 ) -> Plan:
     """Applies the rules for these features. A pod network that weaveipam already provides stays as it is."""
-    plan, checked = Plan(features, pod_cidrs, service_ranges), set(features)
+    plan, checked = Plan(features, pod_cidrs, service_ranges), {*features, _ALWAYS}
     _enable_features(cluster, plan)
     if cluster.pod_network == "weaveipam":
         checked.discard("pod-network")

@@ -13,9 +13,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from weaveipam.core.protocol.findings import Problem
-from weaveipam.routing.kernel.iptables_rules import iptables_chain
 from weaveipam.routing.kernel.nftables_rules import nftables_chain
 from weaveipam.routing.model import Prefix
+from weaveipam.routing.pods.policy_gap import has_kube_router
 
 _ALLOWED = 0x10000
 """kube-router rejects a pod's packets unless they have this mark. It is also Calico's default accept mark."""
@@ -26,7 +26,7 @@ _FREE_BITS = 0x7FFC0000
 def mark_findings(prefixes: Sequence[Prefix]) -> Iterator[Problem]:
     """Yields a finding if kube-router and Calico use the same mark, in any IP version of `prefixes`."""
     versions = {prefix.version for prefix in prefixes}
-    if any(_calico_sets_mark(version) and _has_kube_router(version) for version in versions):
+    if any(_calico_sets_mark(version) and has_kube_router(version) for version in versions):
         why = (
             f"Calico's nftables rules set the packet mark {_ALLOWED:#x}, which kube-router reads as allowed, "
             "so NetworkPolicies may not protect the pods on this node. Move Calico to other bits: kubectl "
@@ -43,7 +43,3 @@ def _calico_sets_mark(version: int) -> bool:
         rules = nftables_chain(version, "calico", "filter-FORWARD")
         return any(rule.added_mark & _ALLOWED and not rule.matches for rule in rules)
     return False
-
-
-def _has_kube_router(version: int) -> bool:
-    return any(rule.target == "KUBE-ROUTER-FORWARD" for rule in iptables_chain(version, "filter", "FORWARD"))

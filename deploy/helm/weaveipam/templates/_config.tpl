@@ -27,7 +27,7 @@
     {{- $_ := set $pods "ranges" (concat ($network.ranges | default $pods.ranges) $network.ipv6Ranges) }}
   {{- end }}
   {{- range .Values.services.pools }}
-    {{- $pool := dict "services" "local" }}
+    {{- $pool := dict }}
     {{- include "weaveipam.poolTable" (list $pool .) }}
     {{- $_ := set $config "pool" (append ($config.pool | default list) $pool) }}
   {{- end }}

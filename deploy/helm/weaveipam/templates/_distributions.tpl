@@ -24,13 +24,18 @@
 
 {{/* Fails if our kube-router would start beside that of K3s, whose iptables chains have the same names. */}}
 {{- define "weaveipam.checkBundledEnforcer" }}
-  {{- with include "weaveipam.k3sServerWithout" (list . `-disable-network-policy"(\]|,\s*"[^f])`) }}
+  {{- with include "weaveipam.k3sEnforcer" . }}
     {{- if not (lookup "apps/v1" "DaemonSet" "kube-system" "weaveipam-network-policy") }}
       {{- fail (print
         "K3s already enforces NetworkPolicies, because " . " runs without --disable-network-policy. "
         "Omit networkPolicy.enabled") }}
     {{- end }}
   {{- end }}
+{{- end }}
+
+{{/* The name of a K3s server that makes all nodes run K3s's own enforcer, if there is one. */}}
+{{- define "weaveipam.k3sEnforcer" }}
+  {{- include "weaveipam.k3sServerWithout" (list . `-disable-network-policy"(\]|,\s*"[^f])`) }}
 {{- end }}
 
 {{/* The name of a K3s server whose JSON list of flags lacks a pattern: (list CONTEXT PATTERN). */}}

@@ -149,6 +149,7 @@ on the order in which Helm renders the files. Repeating it changes nothing.
 */}}
 {{- define "weaveipam.applyDefaults" }}
   {{- include "weaveipam.complete" (list .Values (.Files.Get "manifests/defaults.yaml" | fromYaml)) }}
+  {{- include "weaveipam.decide" . }}
 {{- end }}
 
 {{/*
@@ -158,7 +159,7 @@ Helm drops the defaults of a key with only comments below it. With --reuse-value
 */}}
 {{- define "weaveipam.complete" }}
   {{- $values := first . }}
-  {{- range $key, $value := omit $values "global" }}
+  {{- range $key, $value := omit $values "global" "undecided" }}
     {{- if kindIs "invalid" $value }}{{ $_ := unset $values $key }}{{ end }}
     {{- range kindIs "slice" $value | ternary $value (list $value) }}
       {{- if kindIs "map" . }}

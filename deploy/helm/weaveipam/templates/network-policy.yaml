@@ -12,15 +12,6 @@
   "patches" $patches) }}
 
 {{- define "weaveipam.enforcerPatch" }}
-{{- $config := include "weaveipam.config" . | fromToml }}
-{{- include "weaveipam.listPools" $config }}
-{{- /* Without the flag, IPv6 traffic would bypass all policies. */}}
-{{- $args := list }}
-{{- range $config.pool }}
-  {{- if and (not .services) (regexMatch "[0-9a-fA-F]*:[0-9a-fA-F]*:" (toJson .ranges)) }}
-    {{- $args = list "--enable-ipv6=true" }}
-  {{- end }}
-{{- end }}
 kind: DaemonSet
 metadata:
   name: weaveipam-network-policy
@@ -32,5 +23,4 @@ spec:
           {{- with .Values.networkPolicy.image }}
           image: {{ toJson . }}
           {{- end }}
-          args: {{ toJson $args }}
 {{- end }}

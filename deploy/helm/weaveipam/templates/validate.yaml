@@ -80,6 +80,13 @@ the tag with which the chart was packaged is always right.
 {{- end }}
 {{- /* A release with invalid pools can still be removed. */}}
 {{- if not $values.cleanNodes }}
+  {{- range $values.services.pools }}
+    {{- if not .services }}
+      {{- fail (print
+        "the pool " .name " does not set `services`. Add `services: layer2`, which announces its addresses "
+        "as MetalLB does. To keep the behaviour of weaveipam 0.12, add `services: local`") }}
+    {{- end }}
+  {{- end }}
   {{- $config := include "weaveipam.config" . | fromToml }}
   {{- include "weaveipam.listPools" $config }}
   {{- include "weaveipam.checkPools" $config.pool }}
@@ -196,3 +203,4 @@ the tag with which the chart was packaged is always right.
 {{- if and $values.enabled $values.networkPolicy.enabled (not $values.cleanNodes) }}
   {{- include "weaveipam.checkBundledEnforcer" . }}
 {{- end }}
+{{- with $values.undecided }}{{ fail (join ".\nAlso, " .) }}{{ end }}

@@ -26,6 +26,7 @@ from support.patience import PATIENCE_S
 from support.pod_states import CRASHING, CREATING, IMAGE, LONG_AGO, NO_IMAGE, RUNNING, set_node, set_pod
 from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.client.documents import OUTAGE_S
+from weaveipam.config.cluster_facts import ENFORCER
 from weaveipam.config.config import load
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.pools.config_state import ConfigState
@@ -44,7 +45,6 @@ from weaveipam.daemon.kubernetes.check.nodes import INSPECTED_MAX, NO_POD_S, get
 from weaveipam.daemon.kubernetes.check.pods import REPLACEMENT_S
 from weaveipam.daemon.kubernetes.services.outages import AnnouncementState, OutageTimer
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
-from weaveipam.kube import policies
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import (
     CONFIG_MAPS,
@@ -448,15 +448,15 @@ async def test_a_rollout_of_the_enforcer_is_no_problem(site: Site) -> None:
     """A new kube-router pod that is starting causes no finding, but one that crashes does."""
     preset = MANIFESTS.parent / "presets/network-policy"
     daemons = await site.daemon_set()
-    enforcer = {"metadata": {"name": policies.ENFORCER}, "spec": daemons["spec"]}
+    enforcer = {"metadata": {"name": ENFORCER}, "spec": daemons["spec"]}
     await site.admin.create(DAEMON_SETS, enforcer, NAMESPACE)
     daemons["metadata"] = yaml.safe_load((preset / "enforced-by.yaml").read_text())["metadata"]
     daemons["status"]["numberReady"] = 1
 
     read_findings = partial(enforcement.policy_findings, site.daemon, daemons)
-    await set_pod(site.admin, policies.ENFORCER, "a", CREATING)
+    await set_pod(site.admin, ENFORCER, "a", CREATING)
     await async_wait_until(read_findings, accept=lambda found: len(found) == 0)
-    await set_pod(site.admin, policies.ENFORCER, "a", CRASHING)
+    await set_pod(site.admin, ENFORCER, "a", CRASHING)
     await async_wait_until(read_findings, accept=lambda found: len(found) == 1)
 
 

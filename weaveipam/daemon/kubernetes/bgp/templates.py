@@ -7,7 +7,7 @@ Everything except the node selector and the prefixes is copied as it is, so late
 from __future__ import annotations
 
 import copy
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from ipaddress import ip_network
 from typing import NamedTuple
@@ -15,10 +15,11 @@ from typing import NamedTuple
 from ring.address import Family, Range, subtract, union
 from weaveipam.config.cluster_facts import TEMPLATE_LABEL
 from weaveipam.core.protocol.node_profile import Address, Network
-from weaveipam.core.protocol.selectors import KUBERNETES_OPERATORS, Operator, Requirement, Selector
+from weaveipam.core.protocol.selectors import Operator, Selector
 from weaveipam.core.protocol.values import Pool
 from weaveipam.kube.client import Object
 from weaveipam.kube.frr import routers_of
+from weaveipam.kube.label_selectors import requirements_of
 
 HOSTNAME_LABEL = "kubernetes.io/hostname"
 """The label by which a copy selects its node. Its value can differ from the node's name."""
@@ -59,7 +60,7 @@ class Template(NamedTuple):
 def read_template(item: Object) -> Template | None:
     """Returns an FRRConfiguration as a template, or None if it is an ordinary one."""
     spec = item.get("spec") or {}
-    requirements = list(_requirements(spec.get("nodeSelector") or {}))
+    requirements = list(requirements_of(spec.get("nodeSelector") or {}))
     markers = [it for it in requirements if it.key == TEMPLATE_LABEL]
     if not any(it.operator in {Operator.IN, Operator.EXISTS} for it in markers):
         return None
@@ -79,16 +80,6 @@ def available_prefixes(router: Object, spec: Object) -> list[str]:
     imported = {entry.get("vrf") or "default" for entry in router.get("imports") or ()}
     sources = (it for it in routers_of(spec) if it is router or (it.get("vrf") or "default") in imported)
     return [prefix for source in sources for prefix in source.get("prefixes") or ()]
-
-
-def _requirements(selector: Object) -> Iterator[Requirement]:
-    labels: Mapping[str, str] = selector.get("matchLabels") or {}
-    yield from (Requirement(key, Operator.IN, (value,)) for key, value in labels.items())
-    for entry in selector.get("matchExpressions") or ():
-        if (operator := KUBERNETES_OPERATORS.get(entry["operator"])) is None:
-            yield Requirement(entry["key"], Operator.IN, ())  # an invalid selector matches no node
-        else:
-            yield Requirement(entry["key"], operator, tuple(entry.get("values") or ()))
 
 
 def _networks(prefixes: Iterable[str] | None) -> Iterator[Network]:

@@ -11,6 +11,7 @@ The functions in this module propagate the errors of the API client.
 from __future__ import annotations
 
 from weaveipam.client.cluster_problems import ClusterProblem
+from weaveipam.config.cluster_facts import ENFORCER
 from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
 from weaveipam.daemon.kubernetes.check.pods import read_pods
 from weaveipam.kube import policies
@@ -46,7 +47,7 @@ async def policy_findings(client: Client, daemons: Object | None) -> list[Cluste
 async def _enforcer_findings(client: Client, enforcement: policies.Enforcement) -> list[ClusterProblem]:
     """Returns a finding if our enforcer, kube-router, is not ready everywhere or runs on the wrong nodes."""
     namespace = client.access.namespace
-    enforcer = await get_or_none(client, DAEMON_SETS, policies.ENFORCER, namespace)
+    enforcer = await get_or_none(client, DAEMON_SETS, ENFORCER, namespace)
     unprotected = enforcement.ready_daemons
     if enforcer is not None:
         if policies.is_limited_to_switched_nodes(enforcer) and enforcement.is_migrating:
@@ -57,10 +58,10 @@ async def _enforcer_findings(client: Client, enforcement: policies.Enforcement) 
             return [ClusterProblem(POLICIES, cause).with_advice(cure)]
         unprotected -= enforcer["status"]["numberReady"]
         if unprotected > 0:  # expected during a rollout, and on a new node
-            unprotected -= sum(pod.is_in_replacement for pod in await read_pods(client, policies.ENFORCER))
+            unprotected -= sum(pod.is_in_replacement for pod in await read_pods(client, ENFORCER))
     if unprotected <= 0:
         return []
-    pods = f"-l app.kubernetes.io/name={policies.ENFORCER}"
+    pods = f"-l app.kubernetes.io/name={ENFORCER}"
     cure = f"See `kubectl -n {namespace} describe pod {pods}` and `kubectl -n {namespace} logs {pods}`."
     cause = f"kube-router is not ready on {unprotected} of the nodes, so pods there can be unprotected."
     return [ClusterProblem(POLICIES, cause).with_advice(cure)]

@@ -214,14 +214,15 @@ spec:
                     of `kubectl -l`, for example "zone in (a, b), !gpu".
                   type: string
                 namespaceSelector:
-                  description: A label selector for the namespaces that the pool serves.
+                  description: A label selector for the namespaces that the pool serves. Other namespaces
+                    cannot request it.
                   type: string
                 podSelector:
                   description: A label selector for the pods that the pool serves.
                   type: string
                 restricted:
-                  description: Whether the selectors also apply to pods and Services that request this pool,
-                    or one of its addresses. Otherwise any tenant can request them.
+                  description: Whether all selectors also apply to pods and Services that request this pool,
+                    or one of its addresses. Otherwise only namespaceSelector does.
                   type: boolean
                 manual:
                   description: Whether the pool serves only pods and Services that request it, or one of its

@@ -1,0 +1,5 @@
+# The preset microk8s, with the NetworkPolicy enforcer.
+resources:
+  - ../../presets/microk8s
+components:
+  - ../../presets/network-policy

@@ -1,0 +1,5 @@
+# The preset openshift, with the NetworkPolicy enforcer.
+resources:
+  - ../../presets/openshift
+components:
+  - ../../presets/network-policy

@@ -22,7 +22,7 @@ from cni.virtual_machines import machine_of, vm_name_of
 from ring.address import Family, parse_address, parse_cidr
 from weaveipam.core.protocol.values import Pool
 from weaveipam.core.protocol.wording import did_you_mean
-from weaveipam.daemon.kubernetes.pod_cache import Pod, PodLookup
+from weaveipam.daemon.kubernetes.pods import Pod, PodLookup
 
 OWN_PREFIX = "weaveipam.io/"
 """

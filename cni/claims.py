@@ -21,7 +21,7 @@ from ring.address import Family
 from weaveipam.core.protocol.keys import claim_name, claim_of_name
 from weaveipam.core.protocol.requests.allocation import Want
 from weaveipam.core.protocol.values import Allocation
-from weaveipam.daemon.kubernetes.pod_cache import Pod
+from weaveipam.daemon.kubernetes.pods import Pod
 from weaveipam.kube.pod_addresses import NETWORKS
 
 DEFAULT_NETWORK_ANNOTATION = "v1.multus-cni.io/default-network"

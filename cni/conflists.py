@@ -34,6 +34,9 @@ A rollback can replace `weaveipam` with a binary that cannot connect pods. This 
 and works with the daemons of all releases.
 """
 
+ANNOTATIONS_CAPABILITY = "io.kubernetes.cri.pod-annotations"
+"""The capability for which containerd and CRI-O pass a pod's annotations in `runtimeConfig`."""
+
 STATUS_GRACE_S = 300
 """
 Seconds for which STATUS succeeds while the daemon is down, which is enough to pull an image and restart.
@@ -83,6 +86,8 @@ class Example(NamedTuple):
     """
     chained: Sequence[Plugin] = ()
     """The entries of other plugins, such as `bandwidth`, which run after ours."""
+    gets_annotations: bool = True
+    """Whether a routed network has `ANNOTATIONS_CAPABILITY`. Files written before 0.13.0 lack it."""
 
     def with_chained(self, plugins: Sequence[Plugin]) -> Example:
         """Returns a copy that also chains these plugins, except the types whose work it already does."""
@@ -111,10 +116,11 @@ class Example(NamedTuple):
         if self.pools:  # otherwise a dual-stack pool would provide only an IPv4 address
             ipam["family"] = "all"
         ipam["routes"] = list(_DEFAULT_ROUTES)
+        annotations = {ANNOTATIONS_CAPABILITY: True} if self.gets_annotations else {}
         if self.network is NetworkKind.VETH:
             grace = {"statusGraceSeconds": STATUS_GRACE_S} if self.offers_1_1 else {}
             main = {"type": MAIN_PROGRAM, **interface, **grace}
-            main |= {"capabilities": {"portMappings": True}, "ipam": ipam}
+            main |= {"capabilities": {"portMappings": True, **annotations}, "ipam": ipam}
             # Runtimes use the latest version that they support. Those from before 2024 read only
             # `cniVersion`.
             later = {"cniVersions": ["0.4.0", "1.0.0", "1.1.0"]} if self.offers_1_1 else {}
@@ -122,6 +128,8 @@ class Example(NamedTuple):
         # Only the pod and its node are on this link, so no other host can have the same IPv6 address.
         ipam["skipDad"] = True
         ptp = {"type": "ptp", "ipMasq": False, **interface, "ipam": ipam}
+        if annotations:
+            ptp["capabilities"] = annotations
         portmap = {"type": "portmap", "snat": True, "capabilities": {"portMappings": True}}
         # The plugins that a node already has are kept, and their releases before 2022 reject version 1.0.0.
         return _document("0.4.0", ptp, portmap, {"type": PROGRAM})
@@ -143,11 +151,13 @@ def read_example(content: bytes) -> Example | None:
         document = json.loads(content)
         main = document["plugins"][0]
         socket, pools, mtu = Path(main["ipam"]["socket"]), main["ipam"].get("pools", ()), main.get("mtu")
-        offering = Example(socket, pools, NetworkKind.VETH, mtu, offers_1_1=True)
+        offering = Example(socket, pools, NetworkKind.VETH, mtu, offers_1_1=True, gets_annotations=False)
         # This moves `cniVersions` to the front, where 0.2.0 wrote it.
         if content == _encode({"cniVersions": None} | offering.document()):
             return offering._replace(offers_1_1=False)
-        for example in (*(Example(socket, pools, network, mtu) for network in NetworkKind), offering):
+        is_current = ANNOTATIONS_CAPABILITY in main.get("capabilities", ())
+        for plain in (*(Example(socket, pools, network, mtu) for network in NetworkKind), offering):
+            example = plain._replace(gets_annotations=is_current or plain.network is NetworkKind.BRIDGE)
             candidate = example.with_chained([it for it in document["plugins"][1:] if it["type"] != PROGRAM])
             own = [plugin for plugin in document["plugins"] if plugin not in candidate.chained]
             if document | {"plugins": own} == example.document():

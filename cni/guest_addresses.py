@@ -46,7 +46,8 @@ from weaveipam.core.protocol.requests.allocation import (
     Released,
 )
 from weaveipam.core.protocol.values import GUEST_LABEL, Allocation
-from weaveipam.daemon.kubernetes.pod_cache import Pod, PodCache
+from weaveipam.daemon.kubernetes.pod_cache import PodCache
+from weaveipam.daemon.kubernetes.pods import Pod
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import ApiError
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from cni.virtual_machines import interface_for
-from weaveipam.daemon.kubernetes.pod_cache import Pod
+from weaveipam.daemon.kubernetes.pods import Pod
 from weaveipam.kube.pod_addresses import NETWORKS
 
 

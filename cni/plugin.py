@@ -18,10 +18,9 @@ addresses, and why a late DEL of an old container cannot release the addresses o
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
-from functools import partial
 from typing import NamedTuple
 
 from cni import result
@@ -49,7 +48,6 @@ from cni.gateways import (
 from cni.holders import explain_changed_network, explain_shortage, name_holder
 from cni.ipam import Ipam
 from cni.lastroutes import LastRoutes
-from cni.latepods import LatePod, LatePods, late_pod_event, lost_address_event, unused_annotation_event
 from cni.nadstatus import NadStatus
 from cni.netconf import (
     VERSIONS,
@@ -59,6 +57,7 @@ from cni.netconf import (
     read_valid_attachments,
     version_of,
 )
+from cni.pod_events import PodEvents, lost_address_event, unused_annotation_event
 from cni.resolvconf import read_resolv_conf
 from cni.routed import (
     await_routes,
@@ -70,6 +69,7 @@ from cni.routed import (
     routed_ranges,
 )
 from cni.sticky_names import NameSearch
+from cni.unread_pods import pod_from_runtime, require_enough_facts, split_annotations
 from cni.virtual_machines import machine_of, vm_name_of
 from cni.whereabouts import apply_defaults
 from ring.address import format_address
@@ -90,7 +90,7 @@ from weaveipam.core.protocol.requests.allocation import (
 from weaveipam.core.protocol.requests.pools import GetNetworks, GetPools, Networks, PoolList
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, STATEFUL_POD_LABEL, Allocation, Pool
-from weaveipam.daemon.kubernetes.pod_cache import Namespace, Pod, PodLookup, TimedOutLookup
+from weaveipam.daemon.kubernetes.pods import Namespace, Pod, PodLookup
 from weaveipam.kube.events import Event
 
 WAIT_S = 8.0
@@ -117,10 +117,7 @@ class PodInfo(NamedTuple):
     """Seconds of `WAIT_S` that are already spent."""
     claim: IpamClaim | None = None
     """The IPAMClaim of the interface."""
-    is_late: bool = False
-    """Whether the lookup timed out, so that labels and annotations may be missing."""
-    vm_name: str = ""
-    """The name of the virtual machine that runs in the pod, if any."""
+    found: Pod | None = None
 
 
 class Sticky(NamedTuple):
@@ -139,14 +136,13 @@ class Sticky(NamedTuple):
 class Plugin:
     """Handles CNI calls. It keeps no state between calls, so any number of them can run concurrently."""
 
-    def __init__(  # noqa: PLR0913 - most arguments are optional
+    def __init__(
         self,
         ask: Ask,
         find: Find | None = None,
         *,
-        waits_for_api: bool = False,
         claims: ClaimStatuses | None = None,
-        pod_warnings: LatePods | None = None,
+        pod_warnings: PodEvents | None = None,
         last_routes: LastRoutes | None = None,
         on_add: Callable[[str, str], None] | None = None,
         nad_status: NadStatus | None = None,
@@ -157,8 +153,6 @@ class Plugin:
         Args:
             ask: Sends a request to the daemon's node.
             find: Looks up a pod in the Kubernetes API. None outside Kubernetes.
-            waits_for_api: Whether an ADD fails with "try again later" if `find` times out. Otherwise the pod
-                gets addresses regardless of its labels and annotations.
             claims: Records the result of an ADD in the pod's IPAMClaim. None outside Kubernetes.
             pod_warnings: Writes warning events for pods that got unexpected addresses. None outside
                 Kubernetes.
@@ -168,7 +162,6 @@ class Plugin:
         """
         self._ask = ask
         self._find = find
-        self._waits_for_api = waits_for_api
         self._claims = claims
         self._pod_warnings = pod_warnings
         self._last_routes = last_routes
@@ -226,7 +219,8 @@ class Plugin:
 
     async def _add(self, environment: Environment, call: Call) -> bytes:
         """Allocates the addresses of an attachment, and returns the CNI result."""
-        configured = read_request(apply_defaults(call), environment.args.ips)
+        stdin, annotations = split_annotations(apply_defaults(call))
+        configured = read_request(stdin, environment.args.ips)
         if self._on_add is not None:
             key = configured.network.key(environment.container_id, environment.ifname)
             self._on_add(key, call.environ["CNI_NETNS"])
@@ -235,22 +229,12 @@ class Plugin:
         # The file is read before the allocation, so that an unreadable file leaks no addresses.
         dns = configured.ipam.dns or read_resolv_conf(configured.ipam.resolv_conf, call.environ)
 
-        pod = await self._look_up_pod(environment, configured.address_space)
-        if pod.is_late and self._waits_for_api:
-            problem = "the API server has not returned this pod's metadata, and wait_for_api_server is set"
-            raise CniError(Code.TRY_LATER, problem, "the pod starts when the API server responds")
-
+        pod = await self._look_up_pod(environment, configured.address_space, annotations)
         add_request = apply_annotations(configured, pod.choice)
         if pod.claim is None or self._claims is None:
             allocation = await self._allocate(environment, add_request, pod)
         else:
             allocation = await self._allocate_for_claim(environment, add_request, pod, self._claims)
-        if pod.is_late:
-            # The pod starts anyway. Once the API server responds, it is warned if that made a difference.
-            needs_warning = partial(
-                self._would_allocate_differently, environment, configured, pod, allocation
-            )
-            self._warn_pod(environment, pod, late_pod_event(environment.ifname), needs_warning)
 
         # This costs another request, so it is skipped unless a gateway may have to be left out.
         if any(
@@ -318,7 +302,7 @@ class Plugin:
         allocation = response.allocation
         # `_allocate_for_claim` replaces a claim's addresses on purpose, which needs no warning.
         if response.lost and not (is_static and pod.claim):
-            self._warn_pod(environment, pod, lost_address_event(environment.ifname, response))
+            self._warn_pod(pod, lost_address_event(environment.ifname, response))
 
         try:
             await self._confirm_address_space(add_request)
@@ -378,7 +362,9 @@ class Plugin:
 
     # ADD: the pod
 
-    async def _look_up_pod(self, environment: Environment, address_space: str) -> PodInfo:
+    async def _look_up_pod(
+        self, environment: Environment, address_space: str, annotations: Mapping[str, str] | None
+    ) -> PodInfo:
         """Looks up the pod of a call. Outside Kubernetes, only the name in `CNI_ARGS` is known."""
         labels = dict(environment.args.labels)
         subject = Subject(labels.get("namespace", ""), labels.get("pod", ""))
@@ -387,9 +373,12 @@ class Plugin:
         loop = asyncio.get_running_loop()
         started_at = loop.time()
         lookup = await self._find(subject.namespace, subject.name, labels.get("uid", ""))
+        if lookup.pod is None and annotations is not None:
+            lookup = lookup._replace(pod=pod_from_runtime(labels, annotations))
+        require_enough_facts(lookup, labels.get("uid", ""), environment.ifname)
         pod = await self._parse_pod(lookup, subject, environment.ifname, address_space)
         for key in () if lookup.pod is None else find_unused(lookup.pod, environment.ifname):
-            self._warn_pod(environment, pod, unused_annotation_event(key))
+            self._warn_pod(pod, unused_annotation_event(key))
         return pod._replace(elapsed_s=round(loop.time() - started_at, 1))
 
     async def _parse_pod(
@@ -402,91 +391,18 @@ class Plugin:
                 choice = resolve_cidrs(choice, await self._list_pools(address_space, wait_s=0.0))
             except CniError:  # the pool may have been created on another daemon a moment ago
                 choice = resolve_cidrs(choice, await self._list_pools(address_space, wait_s=NEW_POOL_S))
-        subject = replace(
-            subject, labels=_labels_of(lookup.pod), namespace_labels=_labels_of(lookup.namespace)
-        )
+        labels = _labels_of(lookup.pod) if lookup.pod and lookup.pod.has_known_labels else None
+        subject = replace(subject, labels=labels, namespace_labels=_labels_of(lookup.namespace))
         claim = None if lookup.pod is None else claim_of(lookup.pod, ifname)
-        return PodInfo(
-            subject,
-            choice,
-            claim=claim,
-            is_late=isinstance(lookup, TimedOutLookup),
-            vm_name=vm_name_of(lookup.pod),
-        )
+        return PodInfo(subject, choice, claim=claim, found=lookup.pod)
 
     async def _list_pools(self, network: str, wait_s: float) -> tuple[Pool, ...]:
         listing = expect(PoolList, await self._ask(GetPools(wait_s=wait_s)))
         return tuple(use.pool for use in listing.pools if use.pool.network == network)
 
-    def _warn_pod(
-        self,
-        environment: Environment,
-        pod: PodInfo,
-        event: Event,
-        only_if: Callable[[PodLookup], Awaitable[bool]] | None = None,
-    ) -> None:
-        """Queues a warning event for the pod. `only_if` is evaluated when the API server has responded."""
-        if self._pod_warnings is None:
-            return
-        uid = dict(environment.args.labels).get("uid", "")
-        self._pod_warnings.note(LatePod(pod.subject.namespace, pod.subject.name, uid, event, only_if))
-
-    async def _would_allocate_differently(
-        self,
-        environment: Environment,
-        configured: AddRequest,
-        assumed: PodInfo,
-        allocation: Allocation,
-        lookup: PodLookup,
-    ) -> bool:
-        """
-        Returns whether a successful lookup would have given the pod other pools, IPs or a sticky name.
-
-        Args:
-            environment: The variables of the ADD.
-            configured: The request in the network configuration, without annotations.
-            assumed: What the ADD knew about the pod.
-            allocation: What the pod received.
-            lookup: The pod and its namespace, as the API server describes them now.
-        """
-        try:
-            actual = await self._parse_pod(lookup, assumed.subject, environment.ifname, allocation.network)
-            pools = await self._predict_pools(configured, actual, allocation)
-            if actual.choice.addresses != assumed.choice.addresses:
-                return True
-            if actual.choice.sticky != assumed.choice.sticky or actual.claim != assumed.claim:
-                return True
-            if pools == [assigned.pool for assigned in allocation.client_addresses]:
-                return False
-            if actual.choice != assumed.choice:
-                return True
-            # Either the pod's labels select other pools, or the pools have changed since the ADD. Only the
-            # first is a result of the failed lookup.
-            return pools != await self._predict_pools(configured, assumed, allocation)
-        except CniError:  # an annotation is invalid, so the ADD would have failed
-            return True
-
-    async def _predict_pools(self, configured: AddRequest, pod: PodInfo, allocation: Allocation) -> list[str]:
-        """Returns the pools that a dry run of the ADD chooses now. Empty if it is rejected."""
-        add_request = apply_annotations(configured, pod.choice)
-        known_routes = last_known_routes(
-            configured.network, read_routes(configured.network), self._last_routes
-        )
-        request = Allocate(
-            allocation.key,
-            allocation.network,
-            wants=add_request.wants,
-            subject=pod.subject,
-            other_families=add_request.other_families,
-            other_pools=add_request.other_pools,
-            routed=routed_ranges(known_routes),
-            routable=routable_pools(known_routes),
-            dry_run=True,
-        )
-        response = await self._ask(request)
-        if not isinstance(response, Allocated):
-            return []
-        return [assigned.pool for assigned in response.allocation.client_addresses]
+    def _warn_pod(self, pod: PodInfo, event: Event) -> None:
+        if self._pod_warnings is not None and pod.found is not None:
+            self._pod_warnings.warn(pod.found, event)
 
     # ADD: sticky addresses
 
@@ -506,7 +422,7 @@ class Plugin:
             return Sticky()
         # The label lets the controller release the addresses when the StatefulSet no longer has the pod.
         labels = ((STATEFUL_POD_LABEL, pod_name),) if is_tied else ()
-        machine = machine_of(pod_name, pod.vm_name)
+        machine = machine_of(pod_name, vm_name_of(pod.found))
         if machine:  # a VM's pod gets a new name on every restart and migration, so use the VM's name
             return Sticky(f"{machine}/{environment.ifname}", shared=not is_tied, labels=labels)
         name, exists = await NameSearch(self._ask, environment, add_request, pod_name).run()

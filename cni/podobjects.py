@@ -23,7 +23,8 @@ from weaveipam.core.protocol.requests.conflicts import UnallocatedPod
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.requests.remote import AskMembers, MemberResponses
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Allocation, PoolRange
-from weaveipam.daemon.kubernetes.pod_cache import MIRROR_ANNOTATION, Pod, PodCache
+from weaveipam.daemon.kubernetes.pod_cache import PodCache
+from weaveipam.daemon.kubernetes.pods import MIRROR_ANNOTATION, Pod
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import ApiError
 

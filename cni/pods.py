@@ -10,9 +10,9 @@ from functools import partial
 from cni.claimstatus import ClaimStatuses
 from cni.guest_addresses import GuestAddresses
 from cni.lastroutes import LastRoutes
-from cni.latepods import LatePods
 from cni.nadstatus import NadStatus
 from cni.plugin import Plugin
+from cni.pod_events import PodEvents
 from cni.podobjects import PodObjects
 from cni.sandboxes import Sandboxes
 from cni.vanished_pods import INTERVAL_S, VanishedPodDetector
@@ -39,7 +39,6 @@ def create_plugin(  # noqa: PLR0913 - most arguments are optional
     pod_cache: PodCache | None = None,
     interval_s: float = INTERVAL_S,
     *,
-    waits_for_api: bool = False,
     last_routes: LastRoutes | None = None,
 ) -> Plugin:
     """
@@ -53,13 +52,12 @@ def create_plugin(  # noqa: PLR0913 - most arguments are optional
         settled_s: Seconds until the first check for vanished pods.
         pod_cache: The cache of this node's pods, or None outside Kubernetes.
         interval_s: Seconds between two checks.
-        waits_for_api: Whether a pod gets no addresses until the API server has described it.
         last_routes: Determines which pools to prefer while `weaveipam routes` is not ready.
     """
     find = pods = claims = pod_warnings = nad_status = None
     if pod_cache is not None:
         find = pod_cache.find
-        pod_warnings = LatePods(pod_cache)
+        pod_warnings = PodEvents(pod_cache.client, pod_cache.node)
         nad_status = NadStatus(pod_cache.client)
         pods = PodObjects(pod_cache, ask, report)
         claims = ClaimStatuses(pod_cache.client, ask, report)
@@ -76,7 +74,6 @@ def create_plugin(  # noqa: PLR0913 - most arguments are optional
     return Plugin(
         vanished.ask,
         find,
-        waits_for_api=waits_for_api,
         claims=claims,
         pod_warnings=pod_warnings,
         last_routes=last_routes,

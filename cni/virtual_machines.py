@@ -14,7 +14,8 @@ from __future__ import annotations
 import hashlib
 import re
 
-from weaveipam.daemon.kubernetes.pod_cache import GENERATE_NAME_MAX, Pod
+from weaveipam.daemon.kubernetes.pod_cache import GENERATE_NAME_MAX
+from weaveipam.daemon.kubernetes.pods import Pod
 
 VM_ANNOTATION = "kubevirt.io/domain"
 """The annotation with the name of the virtual machine that runs in a pod."""

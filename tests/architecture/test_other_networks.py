@@ -24,7 +24,7 @@ from weaveipam.config.pools import parse_pool
 from weaveipam.config.routes import RoutesConfig, load_routes
 from weaveipam.controller.address_set import address_set
 from weaveipam.controller.pools.spec import table_of
-from weaveipam.daemon.kubernetes.pod_cache import Namespace, PodLookup
+from weaveipam.daemon.kubernetes.pods import Namespace, PodLookup
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = (ROOT / "docs" / "other-networks.md").read_text().partition("\n## Weave Net\n")[0]

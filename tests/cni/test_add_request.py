@@ -15,7 +15,7 @@ from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.values import Pool, PoolRange
 from weaveipam.core.requests.resolve import resolve
 from weaveipam.core.state.pools import Pools
-from weaveipam.daemon.kubernetes.pod_cache import Pod, PodLookup
+from weaveipam.daemon.kubernetes.pods import Pod, PodLookup
 
 Conf = Callable[..., bytes]
 

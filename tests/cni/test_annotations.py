@@ -21,7 +21,7 @@ from cni.annotations import (
 from cni.codes import CniError, Code
 from ring.address import Family, parse_address, parse_cidr
 from weaveipam.core.protocol.values import Pool, PoolRange
-from weaveipam.daemon.kubernetes.pod_cache import Namespace, Pod, PodLookup
+from weaveipam.daemon.kubernetes.pods import Namespace, Pod, PodLookup
 
 POD = Pod("shop", "web-1", "1", {}, {}, (), host_network=False, has_current_addresses=False, deleted_at="")
 

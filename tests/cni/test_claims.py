@@ -15,7 +15,7 @@ from cni.ipam import exact_want
 from cni.virtual_machines import VM_ANNOTATION
 from ring.address import Family, Range
 from weaveipam.core.protocol.values import Allocation, Assigned
-from weaveipam.daemon.kubernetes.pod_cache import Pod
+from weaveipam.daemon.kubernetes.pods import Pod
 from weaveipam.kube.pod_addresses import NETWORKS
 
 BLUE = {"name": "blue", "ipam-claim-reference": "vm1.blue"}

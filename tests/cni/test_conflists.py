@@ -69,7 +69,7 @@ def test_an_upgrade_withdraws_an_offer_of_1_1_0_that_nobody_asked_for() -> None:
         "name": "weaveipam",
         "plugins": [{**main, "capabilities": {"portMappings": True}, "ipam": ipam}],
     }
-    example = Example(SOCKET, (), NetworkKind.VETH, 1450)
+    example = Example(SOCKET, (), NetworkKind.VETH, 1450, gets_annotations=False)
     asked = example._replace(offers_1_1=True)
 
     assert example == read_example(f"{json.dumps(released, indent=2)}\n".encode())

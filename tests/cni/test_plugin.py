@@ -15,7 +15,7 @@ from cni.plugin import Plugin
 from ring.address import parse_address
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Collect, Gateways, Subject
-from weaveipam.daemon.kubernetes.pod_cache import Namespace, Pod, PodLookup
+from weaveipam.daemon.kubernetes.pods import Namespace, Pod, PodLookup
 
 MakeCall = Callable[..., Call]
 Conf = Callable[..., bytes]

@@ -54,8 +54,9 @@ def test_a_cluster_begins_through_the_api_server(any_kubeconfig: Path, tmp_path:
             restart(daemon)
         assert cluster == stage.wait_one_cluster(), "no member needs the API server"
         assert stage.accepted_keys() == {key}
-        assert kubelet.call("ADD", "unknown", "5").startswith("10.42."), "the node's label is stored"
-        wait_event(kubelet.daemon, "pod-unknown")
+        kubelet.call("DEL", "late", late)
+        assert kubelet.call("ADD", "late", late).startswith("10.41.0."), "the pod is stored"
+        assert kubelet.call("ADD", "static", "5" * 32).startswith("10.42."), "the node's label is stored"
 
 
 class Stage(PodCluster):

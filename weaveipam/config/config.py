@@ -239,7 +239,7 @@ class Config:
         default=True,
     )
     wait_for_api_server: bool = switch(
-        "Make new pods wait until their metadata is available from the API server. Default: off."
+        "After a restart, make known pods wait for the API server too. Default: off."
     )
     http: Endpoint | None = option(
         None, parse_endpoint, "HOST:PORT", "Also serve the HTTP API on this TCP address. Default: off."

@@ -115,7 +115,6 @@ async def open_listeners(
         reporter,
         sandboxes,
         pod_cache=backend.kubernetes.pods,
-        waits_for_api=config.wait_for_api_server,
         last_routes=LastRoutes(config.cni_socket, config.data_dir),
         **test_timings,
     )

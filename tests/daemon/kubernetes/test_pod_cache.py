@@ -7,7 +7,6 @@ import socket
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
-from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -17,18 +16,11 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from simulations.testbeds.apiserver import ApiServer
-from simulations.testbeds.installation import ACCOUNT, install
 from simulations.testbeds.waiting import async_wait_until
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.effects import Report
-from weaveipam.daemon.kubernetes.pod_cache import (
-    DAEMON_LABEL,
-    LAST_APPLIED,
-    MIRROR_ANNOTATION,
-    PAUSE_S,
-    PodCache,
-    TimedOutLookup,
-)
+from weaveipam.daemon.kubernetes.pod_cache import DAEMON_LABEL, LAST_APPLIED, PAUSE_S, PodCache
+from weaveipam.daemon.kubernetes.pods import MIRROR_ANNOTATION
 from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import NAMESPACES, PODS, Client, Kind, Object
 from weaveipam.kube.watch import Changes
@@ -38,6 +30,7 @@ pytestmark = pytest.mark.slow
 ACCOUNTS = Kind("serviceaccounts")
 SHORT_S = 0.2
 """How long the directory waits where no answer can come."""
+TIMEOUT = f"no response within {SHORT_S} s"
 
 
 def pod(name: str, node: str = "node-1", **about: Any) -> Object:
@@ -118,7 +111,7 @@ async def test_pods_are_found(any_kubeconfig: Path) -> None:
 
 
 async def test_an_outage_delays_only_unknown_pods(own_api_server: ApiServer) -> None:
-    """During an outage, known pods are found in memory. An unknown pod waits a limited time and is logged."""
+    """During an outage, known pods are found in memory. An unknown pod waits a limited time."""
     access, reports = from_kubeconfig([own_api_server.kubeconfig]), list[Report]()
     async with Client(access) as client, following(access, reports) as directory:
         await client.create(PODS, pod("known"), "default")
@@ -130,13 +123,11 @@ async def test_an_outage_delays_only_unknown_pods(own_api_server: ApiServer) -> 
         try:
             assert found == await directory.find("default", "known")
             since = time.monotonic()
-            assert (None, found.namespace) == await directory.find("default", "unknown", "some")
+            assert (None, found.namespace, TIMEOUT) == await directory.find("default", "unknown", "some")
             assert time.monotonic() - since >= SHORT_S
         finally:
             await asyncio.to_thread(own_api_server.start)
         await client.delete(PODS, "known", "default")
-    (report,) = reports
-    assert ("pod-unknown", "default/unknown") == (report.event, dict(report.fields)["pod"])
 
 
 async def test_a_server_that_does_not_answer() -> None:
@@ -146,9 +137,8 @@ async def test_a_server_that_does_not_answer() -> None:
         access = Access(f"http://127.0.0.1:{silent.getsockname()[1]}")
         async with following(access, reports) as directory:
             directory.wait_s, since = SHORT_S, time.monotonic()
-            assert (None, None) == await directory.find("shop", "web", "1")
+            assert (None, None, TIMEOUT) == await directory.find("shop", "web", "1")
             assert time.monotonic() - since >= SHORT_S
-    assert ["pod-unknown"] == [report.event for report in reports]
 
 
 async def test_a_server_that_fails_gets_few_requests() -> None:
@@ -170,8 +160,8 @@ async def test_a_server_that_fails_gets_few_requests() -> None:
         assert after - before >= PAUSE_S * 2**number
 
 
-async def test_missing_rights_delay_nothing(any_kubeconfig: Path) -> None:
-    """A missing RBAC permission delays no pod, and causes one warning that names the permission."""
+async def test_a_denial_is_not_a_pod_without_annotations(any_kubeconfig: Path) -> None:
+    """A missing RBAC permission makes the lookup uncertain, and causes one warning that names it."""
     access, reports = from_kubeconfig([any_kubeconfig]), list[Report]()
     async with Client(access) as client:
         await client.create(ACCOUNTS, {"metadata": {"name": "old"}}, "default")
@@ -179,30 +169,10 @@ async def test_missing_rights_delay_nothing(any_kubeconfig: Path) -> None:
     old = Access(access.server, authority=access.authority, token=made["status"]["token"])
     async with following(old, reports) as directory:
         for _ in range(3):
-            assert (None, None) == await directory.find("default", "web", "1")
-    (report,) = reports  # a wait would have added one
+            assert "cannot get" in (await directory.find("default", "web", "1")).error
+    (report,) = reports
     assert "pods-unread" == report.event
     assert "cannot" in str(dict(report.fields)["detail"])
-
-
-async def test_a_revoked_permission_is_not_a_pod_without_annotations(any_kubeconfig: Path) -> None:
-    """Once the daemon has been able to read pods, a denial counts as a timeout, so the pod can wait."""
-    access = from_kubeconfig([any_kubeconfig])
-    async with Client(access) as admin:
-        own = Access(
-            access.server, authority=access.authority, token=await install(admin, {"a": "192.0.2.1"})
-        )
-        await admin.create(PODS, pod("earlier"), "default")
-        async with following(own, []) as directory:
-            await async_wait_until(directory.pods)
-            await admin.delete(PODS, "earlier", "default")
-            assert not isinstance(await directory.find("default", "web", "1"), TimedOutLookup)
-            await admin.delete(Kind("clusterrolebindings", "rbac.authorization.k8s.io"), ACCOUNT)
-
-            await async_wait_until(
-                partial(directory.find, "default", "web", "1"),
-                accept=lambda lookup: isinstance(lookup, TimedOutLookup),
-            )
 
 
 async def test_a_new_pod_gets_its_namespace_as_it_is_now(any_kubeconfig: Path) -> None:
@@ -238,7 +208,7 @@ async def test_the_pod_after_a_refusal_is_right() -> None:
         await async_wait_until(lambda: bool(reports))
         found = await directory.find("shop", "web", "1")
 
-    assert [about["annotations"]] * 2 == [part and part.annotations for part in found]
+    assert [about["annotations"]] * 2 == [part and part.annotations for part in (found.pod, found.namespace)]
 
 
 async def test_a_deletion_keeps_the_namespace_of_a_waiting_pod() -> None:
@@ -260,7 +230,7 @@ async def test_a_deletion_keeps_the_namespace_of_a_waiting_pod() -> None:
         with directory._pods.subscribed(directory._note_pod):
             found = await directory.find("shop", "web", "2")
 
-    assert [about["annotations"]] * 2 == [part and part.annotations for part in found]
+    assert [about["annotations"]] * 2 == [part and part.annotations for part in (found.pod, found.namespace)]
 
 
 async def test_the_daemon_knows_whether_its_pod_is_ready(any_kubeconfig: Path) -> None:

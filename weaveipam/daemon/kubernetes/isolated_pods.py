@@ -11,7 +11,8 @@ import asyncio
 from collections.abc import Callable
 
 from weaveipam.core.protocol.effects import Report
-from weaveipam.daemon.kubernetes.pod_cache import Pod, PodCache
+from weaveipam.daemon.kubernetes.pod_cache import PodCache
+from weaveipam.daemon.kubernetes.pods import Pod
 from weaveipam.kube.client import Client, Object
 from weaveipam.kube.informer import Informer, Source
 from weaveipam.kube.label_selectors import requirements_of

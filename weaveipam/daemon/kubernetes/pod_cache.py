@@ -3,6 +3,9 @@ Caches the pods on this node and their namespaces, so that a CNI call rarely wai
 
 A watch keeps the pods in memory, and the namespace of each new pod is prefetched immediately. Both are
 therefore usually cached before the pod requests its addresses. Only the fields that weaveipam needs are kept.
+
+A copy on disk stands in for the watch after a restart. That matters at each reboot, because the kubelet can
+start pods before kube-proxy has given the daemon a path to the API server.
 """
 
 from __future__ import annotations
@@ -12,13 +15,14 @@ import itertools
 import math
 import re
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from pathlib import Path
 from typing import NamedTuple
 
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.retry import Retry
+from weaveipam.daemon.kubernetes.pods import Namespace, Pod, PodLookup, encode_pods, read_pods
 from weaveipam.daemon.kubernetes.services import calico, host_ports
 from weaveipam.errors import ConfigError
 from weaveipam.kube import frr
@@ -36,6 +40,7 @@ from weaveipam.kube.informer import Informer, Key, Source
 from weaveipam.kube.objects import condition_of
 from weaveipam.kube.pod_addresses import TERMINAL_PHASES, has_current_addresses
 from weaveipam.kube.watch import INITIAL_BACKOFF_S, MAX_BACKOFF_S
+from weaveipam.system import files
 from weaveipam.system.clock import Backoff
 
 WAIT_S = 2.0
@@ -49,12 +54,8 @@ The age in seconds beyond which a cached namespace is refreshed in the backgroun
 The current lookup still gets the cached copy. If the pod fails because of it, the pod's retry gets the new
 one.
 """
-MIRROR_ANNOTATION = "kubernetes.io/config.mirror"
-"""
-The annotation that contains the UID that the kubelet assigns to a static pod.
-
-The mirror pod in the API server has a different UID.
-"""
+STORE_S = 1.0
+"""Minimum seconds between two writes of the copy on disk."""
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 """The annotation in which `kubectl apply` stores a copy of the object. It can be large, so it is dropped."""
 
@@ -67,60 +68,6 @@ RANDOM_SUFFIX = re.compile(r"[bcdfghjklmnpqrstvwxz2456789]{5}")
 """What the API server appends to `generateName`."""
 GENERATE_NAME_MAX = 58
 """The length to which the API server truncates `generateName`."""
-
-
-@dataclass(frozen=True, slots=True)
-class Namespace:
-    """The fields of a Kubernetes namespace that affect address allocation."""
-
-    name: str
-    labels: Mapping[str, str]
-    annotations: Mapping[str, str]
-
-
-@dataclass(frozen=True, slots=True)
-class Pod:
-    """The fields of a Kubernetes pod that affect address allocation."""
-
-    namespace: str
-    name: str
-    uid: str
-    """The UID in the API server. For a static pod, the runtime uses the UID in `MIRROR_ANNOTATION`."""
-    labels: Mapping[str, str]
-    annotations: Mapping[str, str]
-    addresses: tuple[str, ...]
-    """The addresses in the pod's status, one per family. Empty until the kubelet has reported them."""
-    host_network: bool
-    """Whether the pod uses the node's network, and so needs no address."""
-    has_current_addresses: bool
-    """Whether the pod runs and certainly has `addresses`, which can otherwise be out of date."""
-    deleted_at: str
-    """When the pod's deletion was requested, in RFC 3339 format. Empty if it is not being deleted."""
-    has_stable_name: bool = True
-    """Whether a later pod can have the same name, as in a StatefulSet."""
-    is_stateful: bool = False
-    """Whether the pod belongs to a built-in (`apps/v1`) StatefulSet."""
-    created_at: str = ""
-    """When the pod was created, in RFC 3339 format."""
-    has_ended: bool = False
-    """Whether the pod has succeeded or failed, and so will never run again."""
-
-    def has_uid(self, uid: str) -> bool:
-        """Returns whether a container runtime may know the pod by this UID."""
-        return uid in (self.uid, self.annotations.get(MIRROR_ANNOTATION))
-
-
-class PodLookup(NamedTuple):
-    """The result of a pod lookup. The pod or its namespace is None if it is unknown."""
-
-    pod: Pod | None
-    namespace: Namespace | None
-
-
-class TimedOutLookup(PodLookup):
-    """The incomplete result of a pod lookup that has timed out, or whose permission was revoked."""
-
-    __slots__ = ()
 
 
 class _CachedNamespace(NamedTuple):
@@ -139,10 +86,16 @@ class PodCache:
         node: The name of the Node.
         report: Logs warnings for operators.
         wait_s: Seconds that `find` may wait for the API server.
+        file: Where to keep the copy on disk, or None to keep none.
     """
 
     def __init__(
-        self, client: Client, node: str, report: Callable[[Report], None], wait_s: float = WAIT_S
+        self,
+        client: Client,
+        node: str,
+        report: Callable[[Report], None],
+        wait_s: float = WAIT_S,
+        file: Path | None = None,
     ) -> None:
         self.client = client
         self.node = node
@@ -158,7 +111,12 @@ class PodCache:
         self._frr_down: set[Key] = set()
         self.on_change: Callable[[], None] = lambda: None
         """Called when `is_daemon_ready`, `calico_pods` or `is_frr_down` has changed."""
-        self._namespaces: dict[str, _CachedNamespace] = {}
+        self._file = file
+        self._has_unstored = asyncio.Event()
+        pods, namespaces = read_pods(file) if file else ((), ())
+        self._stored = {(pod.namespace, pod.name): pod for pod in pods}
+        """The pods from before the restart, which count only until the API server has listed the pods."""
+        self._namespaces = {it.name: _CachedNamespace(it, -math.inf) for it in namespaces}
         self._namespaces_in_use: list[str] = []
         """
         The namespaces that lookups in progress are waiting for.
@@ -167,10 +125,6 @@ class PodCache:
         """
         self._prefetch_queue: asyncio.Queue[tuple[str, float]] = asyncio.Queue()
         """The namespaces to prefetch, each with a time. One that was read since that time is skipped."""
-        self._permitted: set[Kind] = set()
-        """The kinds of objects that this process has read."""
-        self._revoked_at = -math.inf
-        """When a request was last denied that used to be permitted, which is as bad as a timeout."""
         self._has_warned = False
 
     async def follow(self) -> None:
@@ -178,11 +132,14 @@ class PodCache:
         with self._pods.subscribed(self._note_pod):
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._pods.run())
+                if self._file is not None:
+                    group.create_task(self._store(self._file))
                 await self._prefetch_namespaces()
 
     def _note_pod(self, key: Key) -> None:
         """Updates the derived state after the watch has added, changed or deleted a pod."""
         item, was_ready = self._pods.objects.get(key), self.is_daemon_ready()
+        self._has_unstored.set()
         self._daemon_pods.pop(key, None)
         if (
             item
@@ -211,6 +168,19 @@ class PodCache:
         while True:
             name, since = await self._prefetch_queue.get()
             await self._read_namespace(name, since, Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S).next_s)
+
+    async def _store(self, file: Path) -> None:
+        """Keeps the copy on disk up to date. If a write fails, the last copy stays until the next change."""
+        await self._pods.synced.wait()
+        while True:
+            self._has_unstored.clear()
+            pods = [pod for pod in self.pods() if not (pod.host_network or pod.has_ended)]
+            cached = (self._namespaces.get(name) for name in sorted({pod.namespace for pod in pods}))
+            namespaces = [it.namespace for it in cached if it and it.namespace]
+            with suppress(OSError):
+                await asyncio.to_thread(files.put, file, encode_pods(pods, namespaces), 0o600)
+            await asyncio.sleep(STORE_S)
+            await self._has_unstored.wait()
 
     def pods(self) -> tuple[Pod, ...]:
         """
@@ -279,58 +249,43 @@ class PodCache:
                 match. If it is empty, any pod that is not being deleted matches.
 
         Returns:
-            The pod and its namespace. If a timeout left either unknown, the result is a `TimedOutLookup`,
-            and a warning is logged.
+            The pod and its namespace. If the query fails, their last known state is used, if there is one.
         """
-        lookup = await self._find(namespace, name, uid)
-        if isinstance(lookup, TimedOutLookup):
-            detail = (
-                f"the API server did not return this pod's metadata within {self.wait_s:g} s, so its labels "
-                "and annotations, or those of its namespace, have no effect on its addresses"
-            )
-            self._report(Report.warning("pod-unknown", pod=f"{namespace}/{name}", detail=detail))
-        return lookup
-
-    async def look_up(self, namespace: str, name: str, uid: str) -> PodLookup | None:
-        """
-        Looks up a pod like `find`, but logs no warning and never returns an uncertain result.
-
-        Returns None if the caller should retry, because the API server does not respond or denies the
-        request, as it can while it starts. A result without a pod means that the pod does not exist.
-        """
-        lookup = await self._find(namespace, name, uid)
-        if lookup.pod is not None:
-            return lookup if lookup.namespace is not None else None
-        try:
-            async with asyncio.timeout(self.wait_s):
-                item = await self._read(PODS, name, namespace, _retry_delays())
-        except (ForbiddenError, TimeoutError):
-            return None
-        return None if _matching_pod(item, uid) else lookup
-
-    async def _find(self, namespace: str, name: str, uid: str) -> PodLookup:
-        """Looks up a pod like `find`, without logging a warning."""
-        pod, now = _matching_pod(self._pods.objects.get((namespace, name)), uid), time.monotonic()
-        since = self._arrivals[namespace, name][1] if pod else now
-        is_late = False
+        key, now = (namespace, name), time.monotonic()
+        item = self._pods.objects.get(key)
+        pod = _matching_pod(_parse_pod(item) if item else None, uid)
+        since = self._arrivals[key][1] if pod else now
+        error = ""
         if pod is None or self._requested_at(namespace) < since:
-            self._namespaces_in_use.append(namespace)
-            try:
-                async with asyncio.timeout(self.wait_s), asyncio.TaskGroup() as group:
-                    group.create_task(self._read_namespace(namespace, since, _retry_delays()))
-                    with suppress(ForbiddenError):
-                        pod = pod or _matching_pod(
-                            await self._read(PODS, name, namespace, _retry_delays()), uid
-                        )
-            except TimeoutError:
-                is_late = True
-            finally:
-                self._namespaces_in_use.remove(namespace)
+            pod, error = await self._query(key, uid, pod, since)
         elif self._requested_at(namespace) < now - REREAD_S:
             self._prefetch_queue.put_nowait((namespace, now))
-        read = self._namespaces.get(namespace)
-        kind = TimedOutLookup if (is_late or self._revoked_at >= now) and not (pod and read) else PodLookup
-        return kind(pod, read.namespace if read else None)
+        if error and pod is None and not self.is_synced:
+            pod = _matching_pod(self._stored.get(key), uid)
+        cached = self._namespaces.get(namespace)
+        found = cached.namespace if cached else None
+        return PodLookup(pod, found, "" if pod and found else error)
+
+    async def _query(self, key: Key, uid: str, pod: Pod | None, since: float) -> tuple[Pod | None, str]:
+        """Caches a pod's namespace, and reads the pod unless `pod` is given. Returns it with any error."""
+        namespace, name = key
+        error = ""
+        self._namespaces_in_use.append(namespace)
+        try:
+            async with asyncio.timeout(self.wait_s), asyncio.TaskGroup() as group:
+                group.create_task(self._read_namespace(namespace, since, _retry_delays()))
+                try:
+                    if pod is None and (item := await self._read(PODS, name, namespace, _retry_delays())):
+                        pod = _matching_pod(_parse_pod(item), uid)
+                except ForbiddenError as denial:
+                    error = str(denial)
+        except TimeoutError:
+            return pod, error or f"no response within {self.wait_s:g} s"
+        finally:
+            self._namespaces_in_use.remove(namespace)
+        if not error and self._requested_at(namespace) < since:
+            error = "the RBAC permission to get namespaces is missing"
+        return pod, error
 
     def _requested_at(self, namespace: str) -> float:
         """Returns when the cached copy of a namespace was requested, or minus infinity if there is none."""
@@ -343,6 +298,7 @@ class PodCache:
             with suppress(ForbiddenError):
                 item = await self._read(NAMESPACES, name, None, pause_s)
                 if self._requested_at(name) < asked_at:
+                    self._has_unstored.set()
                     self._namespaces[name] = _CachedNamespace(
                         _parse_namespace(item) if item else None, asked_at
                     )
@@ -359,36 +315,30 @@ class PodCache:
         """
         while True:
             try:
-                item = _reduce_object(await self.client.get(kind, name, namespace))
+                return _reduce_object(await self.client.get(kind, name, namespace))
             except NotFoundError:
                 return None
             except ForbiddenError as error:
-                if kind in self._permitted or (kind == PODS and self._pods.synced.is_set()):
-                    self._revoked_at = time.monotonic()
                 self._warn(error)
                 raise
             except (ApiError, ConfigError):
                 await asyncio.sleep(pause_s())
-            else:
-                self._permitted.add(kind)
-                return item
 
     def _warn(self, error: ApiError | ConfigError) -> None:
         """Logs a missing permission once, and ignores other errors."""
         if isinstance(error, ForbiddenError) and not self._has_warned:
             self._has_warned = True
             detail = (
-                f"{error}. So labels and annotations of pods and namespaces have no effect on addresses. To "
+                f"{error}. So new pods get no addresses. To "
                 "grant the RBAC permissions, apply the manifest of this version"
             )
             self._report(Report.warning("pods-unread", detail=detail))
 
 
-def _matching_pod(item: Object | None, uid: str) -> Pod | None:
+def _matching_pod(pod: Pod | None, uid: str) -> Pod | None:
     """Returns the pod if it matches `uid` as `PodCache.find` describes, and otherwise None."""
-    if not item:
+    if pod is None:
         return None
-    pod = _parse_pod(item)
     is_match = pod.has_uid(uid) if uid else not pod.deleted_at
     return pod if is_match else None
 

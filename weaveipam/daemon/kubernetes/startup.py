@@ -28,6 +28,7 @@ from weaveipam.daemon.kubernetes.node_events import report_wait_reason
 from weaveipam.daemon.kubernetes.node_watch import NodeWatch, stored_node_uid
 from weaveipam.daemon.kubernetes.pod_cache import PodCache
 from weaveipam.daemon.kubernetes.pod_locator import PodLocator
+from weaveipam.daemon.kubernetes.pods import FILE_NAME as PODS_FILE
 from weaveipam.daemon.kubernetes.registration import Registration
 from weaveipam.daemon.kubernetes.services.calico import detections
 from weaveipam.daemon.kubernetes.services.driver import ElectionDriver
@@ -123,7 +124,8 @@ async def start_kubernetes(
         return KubernetesParts(allocate=ask)
     client = await stack.enter_async_context(Client(from_pod(os.environ)))
     node = NodeWatch(client, config.name, config.data_dir, ask, report)
-    pods = PodCache(client, config.name, report)
+    pods_file = None if config.wait_for_api_server else config.data_dir / PODS_FILE
+    pods = PodCache(client, config.name, report, file=pods_file)
     services = _create_election(client, config, ask, node, pods)
     bgp = _create_advertiser(client, config.name, services, node, pods)
     advertised.is_service_address = services.has

@@ -26,7 +26,7 @@ from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.kubernetes.check.nodes import Host, NodeState, read_nodes
 from weaveipam.daemon.kubernetes.check.object_helpers import age_s, is_pod_network, seconds_since
 from weaveipam.daemon.kubernetes.check.pods import Phase
-from weaveipam.daemon.kubernetes.pod_cache import MIRROR_ANNOTATION
+from weaveipam.daemon.kubernetes.pods import MIRROR_ANNOTATION
 from weaveipam.kube.client import ANY_VERSION, EVENTS, PODS, Client, Object
 from weaveipam.kube.discovery import DAEMON_SET
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 from dataclasses import replace
@@ -32,52 +31,6 @@ async def wait_for_events(client: Client, fields: str) -> list[Object]:
     return list((await async_wait_until(read, accept=lambda events: events.items)).items)
 
 
-async def test_only_a_pod_with_the_wrong_pool_gets_an_event(
-    own_api_server: ApiServer,
-    allocator: Any,
-    conf: Callable[..., bytes],
-    env: Callable[..., dict[str, str]],
-    sandboxes: Sandboxes,
-) -> None:
-    """
-    A pod that got the wrong pool while the API server was down gets an event when the server is back.
-
-    With `waits_for_api`, the pod gets no addresses meanwhile.
-    """
-    pods = {"plain": {}, "red": {"weaveipam.io/pools": "red"}}
-    spec = {"nodeName": "node-1", "containers": [{"name": "main", "image": "none"}]}
-    calls = [
-        Call(env("ADD", name, CNI_ARGS=f"K8S_POD_NAMESPACE=default;K8S_POD_NAME={name}"), conf())
-        for name in pods
-    ]
-
-    async def ask(request: Any) -> Any:
-        if getattr(request, "dry_run", False):  # for a new key
-            return await type(allocator)().ask(request)
-        return await allocator.ask(request)
-
-    async with Client(from_kubeconfig([own_api_server.kubeconfig])) as client, AsyncExitStack() as stack:
-        for name, annotated in pods.items():
-            new = {"metadata": {"name": name, "annotations": annotated}, "spec": spec}
-            await client.create(PODS, new, "default")
-        directory = PodCache(client, "node-1", lambda _: None, 0.2)
-        eager, waiting = (
-            create_plugin(stack, ask, lambda _: None, sandboxes, 3600, directory, waits_for_api=waits)
-            for waits in (False, True)
-        )
-        own_api_server.stop()
-        try:
-            assert (await waiting.handle(calls[0])).is_retryable
-            assert not allocator.held
-            assert [0, 0] == [(await eager.handle(call)).status for call in calls]
-        finally:
-            await asyncio.to_thread(own_api_server.start)
-        directory.wait_s = PATIENCE_S
-        events = await wait_for_events(client, "involvedObject.kind=Pod")
-
-    assert [("red", "Warning")] == [(event["involvedObject"]["name"], event["type"]) for event in events]
-
-
 async def test_a_pod_whose_name_has_lost_its_address_gets_an_event(
     api_server: ApiServer,
     allocator: Any,
@@ -101,7 +54,7 @@ async def test_a_pod_whose_name_has_lost_its_address_gets_an_event(
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client, AsyncExitStack() as stack:
         await client.create(PODS, {"metadata": {"name": "db-0"}, "spec": spec}, "default")
         directory = PodCache(client, "node-1", lambda _: None, PATIENCE_S)
-        plugin = create_plugin(stack, ask, lambda _: None, sandboxes, 3600, directory, waits_for_api=True)
+        plugin = create_plugin(stack, ask, lambda _: None, sandboxes, 3600, directory)
         assert (await plugin.handle(call)).status == 0
         events = await wait_for_events(client, "involvedObject.name=db-0")
 

@@ -209,7 +209,7 @@ DEFECTS = (
     defect(
         "seeds-do-not-listen",
         "Reinstalled seeds form a cluster as soon as they have met, before a member can contact them.",
-        Mutation(Formation.decide, "self.is_listening or self.refused", "self.refused"),
+        Mutation(Formation.decide, "self.is_listening", "False"),
         caught_by="ownership uniqueness convergence",
         seed=1,
         scenario="records-reinstalled-seeds",

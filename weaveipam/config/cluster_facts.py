@@ -14,6 +14,8 @@ ENFORCED_BY = "weaveipam.io/policies-enforced-by"
 """An annotation on weaveipam's DaemonSet. Any non-empty value declares that NetworkPolicies are enforced."""
 ENFORCER = "weaveipam-network-policy"
 """The DaemonSet in deploy/presets/network-policy. That preset also sets `ENFORCED_BY` to this name."""
+RELEASES, RELEASES_KEY = "weaveipam-service-releases", "releases"
+"""The ConfigMap and its key, which list the addresses that Services have recently released."""
 K3S_ARGUMENTS = "k3s.io/node-args"
 """The annotation in which K3s lists the flags with which it runs on a Node."""
 HEALTH_PORT = 10256

@@ -7,6 +7,7 @@ import time
 from collections.abc import Collection, Iterator
 from typing import Any
 
+from weaveipam.config.cluster_facts import RELEASES, RELEASES_KEY
 from weaveipam.kubectl.invocation import EXIT_USAGE, PROGRAM, Invocation, PluginError, note
 from weaveipam.kubectl.objects import KubectlError, qualified_name, read_json, status_condition
 from weaveipam.kubectl.pods import choose_pod
@@ -67,6 +68,7 @@ class AnnouncementCheck:
             "services": [{**it, "metadata": {**it["metadata"], "managedFields": None}} for it in services],
             "namespaces": namespaces,
             "node_addresses": list(node_addresses),
+            "releases": (reader.get(f"configmap/{RELEASES}").get("data") or {}).get(RELEASES_KEY, ""),
         }
 
     def wait(self, services: list[Object]) -> str:

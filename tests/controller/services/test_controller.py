@@ -280,7 +280,7 @@ async def test_switching_and_restarts(any_kubeconfig: Path, daemon: Daemon) -> N
         assert announced_by(item) == [Announced("10.32.0.9", "auto", "10.32.0.0/24", 32)]
         await cluster.served("metallb", "10.32.0.11")
         await cluster.eventually(lambda: set(cluster.keys().values()) == {"10.32.0.9", "10.32.0.11"})
-        for name, address in (("first", "10.32.0.8"), ("second", "10.32.0.12")):
+        for name, address in (("first", "10.32.0.12"), ("deleted", "10.32.0.8")):
             await cluster.service(name)
             await cluster.served(name, address)
         await annotate(cluster, "purelb", {"purelb.io/re-evaluate": "true"})

@@ -10,6 +10,7 @@ from typing import Any
 from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.installation import apply, install_controller
 from support.machine_claims import DEPLOY, ClaimCluster
+from weaveipam.config.cluster_facts import RELEASES
 from weaveipam.controller.manager import Manager
 from weaveipam.controller.services import controller
 from weaveipam.controller.services.patches import CONDITION
@@ -126,6 +127,7 @@ async def serving_services(
         )
         data = {"group-namespaces": namespace, **settings}
         await admin.patch(CONFIG_MAPS, SETTINGS, {"data": data}, "kube-system")
+        await admin.patch(CONFIG_MAPS, RELEASES, {"data": None}, "kube-system")
         with suppress(ExistsError):
             await admin.create(NAMESPACES, {"metadata": {"name": namespace}})
         for item in (await admin.listing(SERVICES)).items:  # earlier tests on this server have left them

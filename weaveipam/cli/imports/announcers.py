@@ -121,6 +121,7 @@ def _predict_renumbering(request: Document, pools: Iterable[Document]) -> Iterab
         request["namespaces"],
         [*request["node_addresses"], *on_interfaces],
         ask(api.ANNOUNCEMENTS)["in_use"],
+        request.get("releases", ""),
     )
 
 

@@ -25,6 +25,7 @@ from urllib.parse import quote, unquote
 from ring.address import Family, Range
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.services import topics
+from weaveipam.controller.services.releases import Releases
 from weaveipam.controller.services.service import Service
 from weaveipam.controller.services.sources import AddressSource, Subrange
 from weaveipam.core.protocol.keys import SHARING_LABEL
@@ -124,6 +125,7 @@ class AddressTable:
         """Returns whether a Service may enter these indexes for an address. Call `review` if that changes."""
         self._interested: dict[str, dict[Key, Service]] = {}
         """The Services that request or remember addresses, by namespace."""
+        self.releases = Releases(self._order_released)
         self._wake = wake
         self._on_unused = unused
         self._offers: dict[Key, tuple[AddressRange, ...]] = {}
@@ -141,8 +143,11 @@ class AddressTable:
         for subrange in (subrange for _, subrange in self._subranges if subrange not in tracked):
             for ip, is_used in self._held.items():
                 if ip in subrange:
-                    subrange.free_list.hold(ip)
+                    subrange.hold(ip)
                     subrange.used += is_used
+            for ip in self.releases:
+                if ip in subrange:
+                    subrange.note_released(ip, is_recorded=True)
         self._protect_nodes()
         for namespace in list(self._interested):
             self.review(namespace)
@@ -189,6 +194,7 @@ class AddressTable:
                 self._offers[key] = tuple(offers)
             self._update_users(service, new, 1)
         self._note_interests(key, service)
+        self._note_releases(before, service)
         is_sharing_unchanged = before and service and _sharing_fields(before) == _sharing_fields(service)
         for ip in {**old, **new}:
             if not (is_sharing_unchanged and ip in old and ip in new):
@@ -196,6 +202,33 @@ class AddressTable:
                 self._wake(topics.address(ip))
                 for state in filter(None, (before, service)):
                     self._wake(topics.sharing(state.sharing_key))
+
+    def _note_releases(self, before: Service | None, service: Service | None) -> None:
+        """Records the addresses that have left a Service's status, and forgets those that have entered it."""
+        old, new = (state.addresses if state else () for state in (before, service))
+        if service and new and new != old:
+            self.releases.forget_service(service.name)
+            for ip in new:
+                if self.users(ip).keys() == {service.key}:
+                    self.releases.discard(ip)
+        names = [before.name] if before and not new else []  # a Service that has moved should not return
+        for ip in old:
+            if ip not in new and (ip in self.allocated or any(ip in part for _, part in self._subranges)):
+                self.releases.add(ip, *names)
+
+    def _order_released(self, ip: AddressRange) -> None:
+        for _, subrange in self._subranges:
+            if ip in subrange:
+                subrange.note_released(ip, is_recorded=ip in self.releases)
+
+    def next_free(
+        self, subranges: Sequence[Subrange], avoid: Mapping[Family, Sequence[Range]]
+    ) -> AddressRange | None:
+        """Returns the lowest address that was never used, or else the one that has been free the longest."""
+        if ip := next(filter(None, (subrange.never_used.next(avoid) for subrange in subranges)), None):
+            return ip
+        oldest = filter(None, (subrange.oldest_released(avoid) for subrange in subranges))
+        return min(oldest, key=self.releases.position, default=None)
 
     def _note_interests(self, key: Key, service: Service | None) -> None:
         """Withholds the addresses that a Service wants and may have, in place of those it wanted before."""
@@ -306,9 +339,9 @@ class AddressTable:
             if ip in subrange:
                 subrange.used += is_used - bool(was_used)
                 if is_held and was_used is None:
-                    subrange.free_list.hold(ip)
+                    subrange.hold(ip)
                 elif not is_held and was_used is not None:
-                    subrange.free_list.release(ip)
+                    subrange.release(ip)
                     self._wake(topics.free(source, ip.family))
                     self._wake(topics.free(source, ip.family, subrange))
 

@@ -17,6 +17,7 @@ This module performs no I/O and modifies no state.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import chain
 
@@ -25,7 +26,7 @@ from weaveipam.controller.address_set import AddressSet, union_of
 from weaveipam.controller.allocations import UnavailableAddresses
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.services import shared_addresses, topics
-from weaveipam.controller.services.address_table import AddressTable, sharing_key_in
+from weaveipam.controller.services.address_table import AddressTable, key_for, sharing_key_in
 from weaveipam.controller.services.catalog import STARTING, Catalog, WaitError
 from weaveipam.controller.services.service import (
     ADDRESSES,
@@ -495,8 +496,10 @@ class _Decision:
             ):
                 return
             shareable = self._shareable(family, sources)
-            for source in sources:
-                subranges = [subrange for subrange in source.subranges if subrange.family is family]
+            by_source = {it: [part for part in it.subranges if part.family is family] for it in sources}
+            if not shareable and any(self._add_released(*entry) for entry in by_source.items()):
+                return
+            for source, subranges in by_source.items():
                 if shareable and source.subrange_of(shareable[0]):
                     self._state.catalog.check_address(shareable[0], self._service, self._namespace)
                     shared_addresses.check(self._service, shareable[0], self._table)
@@ -521,6 +524,7 @@ class _Decision:
                         self._plan.topics.append(topics.NODES)
                     elif not (
                         self._add_preallocated_or_previous(source, [subrange])
+                        or self._add_released(source, [subrange])
                         or self._add_next_free(source, [subrange])
                     ):
                         self._plan.topics.append(topics.free(source, subrange.family, subrange))
@@ -570,11 +574,26 @@ class _Decision:
         return False
 
     def _may_return_to(self, ip: AddressRange, source: AddressSource) -> bool:
-        """Returns whether the Service may get back an address that it had before it was restored."""
+        """Returns whether the Service may get back an address that it had before."""
         service, subrange = self._service, source.subrange_of(ip)
         if subrange is None or subrange.free_list.is_reserved(ip) or self._table.is_withheld(ip):
             return False
         return not shared_addresses.blockers(service, ip, self._table)
+
+    def _add_released(self, source: AddressSource, subranges: Sequence[Subrange]) -> bool:
+        """Adds the address that the Service had before it was recreated, unless that would need a wait."""
+        service, table = self._service, self._table
+        for ip in reversed(table.releases.of(service.name)):
+            is_wanted = table.users(ip).keys() - {service.key} or ip in table.remembered.by_address
+            is_allocated_otherwise = table.allocated.get(ip) not in {None, key_for(service, ip)}
+            if is_wanted or is_allocated_otherwise or not any(ip in subrange for subrange in subranges):
+                continue
+            with suppress(WaitError):
+                self._check_available(ip, source)
+                if self._may_return_to(ip, source):
+                    self._plan.addresses[ip] = source
+                    return True
+        return False
 
     def _add_next_free(self, source: AddressSource, subranges: Sequence[Subrange]) -> bool:
         """Adds an address already offered to the Service, or the next free one. Returns False if none."""
@@ -591,8 +610,7 @@ class _Decision:
         avoided = self._state.unavailable.ranges
         if forbidden := self._forbidden(source):
             avoided |= forbidden
-        next_free = (subrange.free_list.next(avoided) for subrange in subranges)
-        if ip := next(iter(usable_offers), None) or next(filter(None, next_free), None):
+        if ip := next(iter(usable_offers), None) or self._table.next_free(subranges, avoided):
             self._plan.addresses[ip] = source
         return ip is not None
 

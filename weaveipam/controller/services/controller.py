@@ -23,6 +23,7 @@ from weaveipam.controller.services.groups import IGNORED, GroupReconciler
 from weaveipam.controller.services.inventory import Inventory
 from weaveipam.controller.services.outages import Outages
 from weaveipam.controller.services.reconciler import ServiceReconciler
+from weaveipam.controller.services.release_store import ReleaseStore
 from weaveipam.controller.services.service import Service
 from weaveipam.controller.services.settings import ServiceSettings, read_settings
 from weaveipam.kube.client import Object
@@ -75,7 +76,9 @@ async def _setup(controller: Controller, settings: ServiceSettings) -> None:
     outages = Outages(queue.add)
     reconciler = ServiceReconciler(manager, settings, inventory, allocator, outages, queue.add)
     delete_orphaned_copies(controller)
+    releases = ReleaseStore(controller, allocator.table.releases)
     await controller.synced()
+    releases.start()
     controller.watch(inventory.services, reconciler.observe, reconciler.deleted)
     controller.watch(inventory.services, queue.add)
     await controller.retry_until_success(read_announcements)  # the daemon may be starting

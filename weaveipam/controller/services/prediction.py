@@ -20,6 +20,7 @@ def predict_plans(
     namespaces: Mapping[str, Mapping[str, str]],
     node_addresses: Iterable[str],
     in_use: Mapping[str, str],
+    releases: str = "",
 ) -> Iterator[tuple[str, ServicePlan]]:
     """
     Yields the controller's plan for each named Service, if their statuses are cleared in this order.
@@ -33,11 +34,13 @@ def predict_plans(
         namespaces: The labels of each namespace.
         node_addresses: The nodes' own addresses.
         in_use: The other addresses that the controller never assigns, each with its role.
+        releases: The controller's record of released addresses, as `Releases.format` returns it.
     """
     table = AddressTable(wake=lambda _: None, unused=lambda _: None)
     catalog, nodes = Catalog(pools=map(source_from_pool, pools)), parse_ips(node_addresses)
     state = ClusterState(table=table, catalog=catalog, namespaces=dict(namespaces), nodes={"": nodes})
     table.use(catalog.sources())
+    table.releases.load(releases)
     table.note_nodes(dict.fromkeys(nodes, ""))
     table.note_in_use({ip: role for text, role in in_use.items() for ip in parse_ips([text])})
     services = {service.name: service for service in map(Service, map(reduce_service, items))}

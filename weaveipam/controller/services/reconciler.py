@@ -23,7 +23,7 @@ from weaveipam.controller.allocations import TakenError, UnavailableError
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.manager import Manager
 from weaveipam.controller.services import other_controllers, patches, shared_addresses, shortfalls, topics
-from weaveipam.controller.services.address_table import PREFIX
+from weaveipam.controller.services.address_table import PREFIX, sharing_key_in
 from weaveipam.controller.services.allocator import ServiceAllocator
 from weaveipam.controller.services.assignment import DRAINING, ServicePlan, decide, sort_addresses, sources_of
 from weaveipam.controller.services.catalog import WaitError
@@ -120,6 +120,9 @@ class ServiceReconciler:
             key = namespace, rest.partition("/")[0]
             if not self._table.users(ip):
                 self.observe(key, [*self._table.offers(key), ip])
+            # The Service was deleted while there was no leader, or just before the last one failed.
+            if not self._table.users(ip):
+                self._table.releases.add(ip, *([] if sharing_key_in(name) else ["/".join(key)]))
 
     async def reconcile(self, key: Key) -> Result:
         """Assigns addresses to a Service, or releases them if it was deleted or is no longer ours."""

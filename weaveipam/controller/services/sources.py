@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import ipaddress
 import json
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple, cast
 
@@ -57,14 +57,49 @@ class Subrange:
         self.text = text
         self.subnet = subnet
         self.length = length
-        self.free_list = self.new_free_list(reserved)
+        self.reserve(reserved)
+        self.released: dict[AddressRange, None] = {}
+        """The addresses that Services have released, oldest first, whether or not they are free."""
         self.used = 0
         """The number of addresses in the range that Services use."""
 
-    def new_free_list(self, reserved: tuple[Range, ...]) -> FreeList:
-        """Returns a free list of this range in which no address is held."""
-        span = Span(self.family, self.ranges, self.family.bits)
-        return FreeList([span], reserved=[AddressRange(self.family, part) for part in reserved])
+    def reserve(self, reserved: tuple[Range, ...]) -> None:
+        """Sets the reserved addresses. Call it before any address is held or released."""
+        spans = [Span(self.family, self.ranges, self.family.bits)]
+        blocks = [AddressRange(self.family, part) for part in reserved]
+        self.free_list = FreeList(spans, reserved=blocks)
+        self.never_used = FreeList(spans, reserved=blocks)
+        """The free addresses that are not in `released`."""
+
+    def hold(self, ip: AddressRange) -> None:
+        """Records that an address is no longer free."""
+        self.free_list.hold(ip)
+        self.never_used.hold(ip)
+
+    def release(self, ip: AddressRange) -> None:
+        """Undoes `hold`."""
+        self.free_list.release(ip)
+        self.never_used.release(ip)
+
+    def note_released(self, ip: AddressRange, *, is_recorded: bool) -> None:
+        """Appends an address to `released`, or removes it."""
+        if is_recorded:
+            self.released[ip] = None
+            self.never_used.hold(ip)
+        else:
+            del self.released[ip]
+            self.never_used.release(ip)
+
+    def oldest_released(self, avoid: Mapping[Family, Sequence[Range]]) -> AddressRange | None:
+        """Returns the free address that was released first, apart from the sorted ranges in `avoid`."""
+        if not self.free_list.free:
+            return None
+        avoided = avoid.get(self.family, ())
+        for ip in self.released:
+            is_free = not (self.free_list.is_held(ip) or self.free_list.is_reserved(ip))
+            if is_free and not meeting(avoided, ip.addresses):
+                return ip
+        return None
 
     def __contains__(self, ip: AddressRange) -> bool:
         return ip.family is self.family and bool(meeting(self.ranges, ip.addresses))
@@ -139,7 +174,7 @@ class AddressSource:
         """Keeps some addresses of each range from automatic assignment. Call it before holding any."""
         for part in self.subranges:
             reserved = reserved_in(AddressSet({part.family: part.ranges}))
-            part.free_list = part.new_free_list(reserved.get(part.family, ()))
+            part.reserve(reserved.get(part.family, ()))
 
     @property
     def has_mode(self) -> bool:

@@ -23,6 +23,15 @@ metadata:
   labels:
     app.kubernetes.io/name: weaveipam-controller
 ---
+# The controller records here which addresses Services have released, so that a recreated one gets its own.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: weaveipam-service-releases
+  namespace: kube-system
+  labels:
+    app.kubernetes.io/name: weaveipam-controller
+---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -37,7 +46,7 @@ rules:
     verbs: [get]
   - apiGroups: [""]
     resources: [configmaps]
-    resourceNames: [weaveipam-service-ledger]
+    resourceNames: [weaveipam-service-ledger, weaveipam-service-releases]
     verbs: [list, watch, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -94,6 +94,17 @@ class NadStatus:
             blame = Blame.MANIFEST
         return CniError(error.code, message, details, findings, blame=blame)
 
+    async def require_earlier_network(self, network: str, pool: str) -> None:
+        """Raises CniError unless a CNI network may draw from the pod network's `pool` without naming it."""
+        published = await self._read()
+        if isinstance(published, NadProblems) and (published.earlier is None or network in published.earlier):
+            return
+        raise CniError(
+            Code.BAD_CONFIG,
+            f"network {network} specifies no range or pool, and pool {pool} belongs to the pod network",
+            f'add a range to its ipam block, or name a pool there, as in "pools": ["{pool}"]',
+        )
+
     async def _read(self) -> NadProblems | _Missing:
         """Returns the cached state. Concurrent calls share one request, and failures are cached too."""
         loop = asyncio.get_running_loop()

@@ -47,6 +47,7 @@ from cni.gateways import (
 )
 from cni.holders import explain_changed_network, explain_shortage, name_holder
 from cni.ipam import Ipam
+from cni.known_addresses import KnownAddresses
 from cni.lastroutes import LastRoutes
 from cni.nadstatus import NadStatus
 from cni.netconf import (
@@ -64,9 +65,11 @@ from cni.routed import (
     last_known_routes,
     needs_routes,
     read_routes,
+    reject_other_purposes,
     reject_unrouted,
     routable_pools,
     routed_ranges,
+    unrouted_addresses,
 )
 from cni.sticky_names import NameSearch
 from cni.unread_pods import pod_from_runtime, require_enough_facts, split_annotations
@@ -92,6 +95,7 @@ from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, STATEFUL_POD_LABEL, Allocation, Pool
 from weaveipam.daemon.kubernetes.pods import Namespace, Pod, PodLookup
 from weaveipam.kube.events import Event
+from weaveipam.routing.state import State
 
 WAIT_S = 8.0
 """Seconds that an ADD may spend on looking up its pod and waiting for addresses."""
@@ -167,6 +171,7 @@ class Plugin:
         self._last_routes = last_routes
         self._on_add = on_add
         self._nad_status = nad_status or NadStatus()
+        self._known = KnownAddresses(ask)
 
     def refresh_routes(self) -> None:
         """Saves the state of `weaveipam routes`. Call it periodically, as routes change between calls."""
@@ -295,7 +300,7 @@ class Plugin:
         )
         is_static = any(want.within for want in add_request.wants)
         try:
-            response = expect(Allocated, await self._ask(request), is_static=is_static)
+            response = await self._request_addresses(add_request, request, is_static=is_static)
         except CniError as error:
             explained = await self._explain_rejection(error, environment, add_request, request)
             raise pod.choice.explain(explained) from None
@@ -307,12 +312,45 @@ class Plugin:
         try:
             await self._confirm_address_space(add_request)
             check_gateways(add_request.ipam, allocation)
+            await self._check_purpose(environment, add_request, known_routes, allocation)
             current_routes = await await_routes(add_request.network, current_routes, known_routes, allocation)
             reject_unrouted(current_routes, allocation)
         except CniError as error:
             await self._release(key)  # an ADD gets all of its addresses or none
             raise pod.choice.explain(error) from None
         return allocation
+
+    async def _request_addresses(
+        self, add_request: AddRequest, request: Allocate, *, is_static: bool
+    ) -> Allocated:
+        """Sends a request, and repeats it if the daemon has chosen the address of a router or a node."""
+        response = expect(Allocated, await self._ask(request), is_static=is_static)
+        while corrected := await self._known.correct(add_request, request, response.allocation):
+            await self._release(request.key)
+            request, lost = corrected, response.lost
+            response = replace(expect(Allocated, await self._ask(request), is_static=is_static), lost=lost)
+        return response
+
+    async def _check_purpose(
+        self, environment: Environment, add_request: AddRequest, routes: State | None, allocation: Allocation
+    ) -> None:
+        """Keeps the pod network to the pools for pods, and other networks out of them unless they ask."""
+        if routes is None and self._last_routes is not None:
+            routes = self._last_routes.state
+        if routes is None or allocation.network != DEFAULT_NETWORK:
+            return
+        unrouted = {it.pool for it in unrouted_addresses(routes, allocation)}
+        if needs_routes(add_request.network):
+            if unrouted:
+                reject_other_purposes(
+                    await self._list_pools(DEFAULT_NETWORK, wait_s=0.0), unrouted - {*routes.pools}
+                )
+            return
+        is_secondary = self._find is not None and environment.ifname != PRIMARY_INTERFACE
+        is_unspecific = not any(want.pools or want.within for want in add_request.wants)
+        routed = [it.pool for it in allocation.client_addresses if it.pool not in unrouted]
+        if is_secondary and is_unspecific and routed and routes.prefixes:
+            await self._nad_status.require_earlier_network(add_request.network.name, routed[0])
 
     async def _explain_rejection(
         self, error: CniError, environment: Environment, add_request: AddRequest, request: Allocate

@@ -9,6 +9,7 @@ routed pools, to wait until a new pool is routed, and to reject addresses that w
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Collection, Iterable
 from functools import lru_cache
 
 from cni.codes import Blame, CniError, Code
@@ -17,7 +18,7 @@ from cni.netconf import Network
 from ring.address import Family, Range, format_address, parse_cidr
 from weaveipam.config.options import DEFAULT_SOCKET
 from weaveipam.core.protocol.requests.allocation import NOTHING_ROUTABLE, Routable
-from weaveipam.core.protocol.values import DEFAULT_NETWORK, Allocation, Assigned
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, Allocation, Assigned, Pool
 from weaveipam.routing.state import State, read_state
 
 ROUTES_S, POLL_S = 4.0, 0.05
@@ -92,7 +93,7 @@ def _pending_pool(state: State | None, allocation: Allocation, *, is_current: bo
     """
     if state is None or allocation.network != DEFAULT_NETWORK:
         return ""
-    for assigned in _unrouted(state, allocation):
+    for assigned in unrouted_addresses(state, allocation):
         if assigned.pool in state.unrouted and not is_current:
             return assigned.pool
         if routable_pools(state).includes(assigned.pool, has_gateway=assigned.gateway is not None):
@@ -100,7 +101,8 @@ def _pending_pool(state: State | None, allocation: Allocation, *, is_current: bo
     return ""
 
 
-def _unrouted(state: State, allocation: Allocation) -> list[Assigned]:
+def unrouted_addresses(state: State, allocation: Allocation) -> list[Assigned]:
+    """Returns the addresses of an allocation that have no routes."""
     if not state.prefixes:  # other software may route the pools that the process was not asked to
         return [assigned for assigned in allocation.client_addresses if assigned.pool in state.unrouted]
     routed = _routed_ranges(state.prefixes)
@@ -126,6 +128,14 @@ def _routed_ranges(prefixes: tuple[str, ...]) -> tuple[tuple[Family, Range], ...
     return tuple(parse_cidr(prefix)[:2] for prefix in prefixes)
 
 
+def reject_other_purposes(pools: Iterable[Pool], unrouted: Collection[str]) -> None:
+    """Raises CniError (code 7) if one of the `unrouted` pools will stay so, because it is not for pods."""
+    for pool in pools:
+        if pool.name in unrouted and not pool.pods:
+            advice = f"specify another pool, or run: weaveipam pool change {pool.name} --pods"
+            raise CniError(Code.BAD_CONFIG, f"pool {pool.name} is not for pods, so it has no routes", advice)
+
+
 def reject_unrouted(state: State | None, allocation: Allocation) -> None:
     """
     Rejects an allocation that contains an unrouted address. `state` is the result of `read_routes`.
@@ -138,7 +148,7 @@ def reject_unrouted(state: State | None, allocation: Allocation) -> None:
     """
     if state is None:
         return
-    for assigned in _unrouted(state, allocation):
+    for assigned in unrouted_addresses(state, allocation):
         address = format_address(assigned.family, assigned.range.start)
         problem = f"weaveipam routes does not route pool {assigned.pool}, so {address} could not be reached"
         other = "specify a routed pool in ipam.pools or in the annotation weaveipam.io/pools"

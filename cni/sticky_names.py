@@ -185,7 +185,7 @@ class NameSearch:
         """Returns whether any address of a name is in the pools and ranges that the interface requests."""
         names = tuple({assigned.pool for assigned in allocation.client_addresses})
         listing = expect(PoolList, await self._ask(GetPools(only=names)))
-        manual = {use.pool.name for use in listing.pools if use.pool.is_opt_in}
+        manual = {use.pool.name for use in listing.pools if use.pool.is_opt_in_for_pods}
         return any(
             _may_get(want, assigned, is_manual=assigned.pool in manual)
             for want in self._request.wants or (Want(),)

@@ -63,6 +63,10 @@ rules:
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [list, watch]
+  # To report pools that contain cluster IPs.
+  - apiGroups: [networking.k8s.io]
+    resources: [servicecidrs]
+    verbs: [list, watch]
   # To warn about each such policy, and to report the progress of node removals and pool changes.
   - apiGroups: [""]
     resources: [events]

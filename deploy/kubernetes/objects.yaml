@@ -228,6 +228,10 @@ spec:
                   description: Whether the pool serves only pods and Services that request it, or one of its
                     addresses.
                   type: boolean
+                pods:
+                  description: If false, the pod network does not route the pool, and pods get its addresses
+                    only on request.
+                  type: boolean
                 disabled:
                   description: Whether the pool has stopped allocating. Pods keep their existing addresses.
                   type: boolean

@@ -106,7 +106,7 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [get, list, watch]
-  # To warn about pods that got the wrong addresses, and to report why a node is waiting for its daemon, and
+  # To warn about pods that lost a sticky address, and to report why a node is waiting for its daemon, and
   # which node announces a Service.
   - apiGroups: [""]
     resources: [events]
@@ -128,6 +128,10 @@ rules:
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [list, watch]
+  # To reject a new range that contains cluster IPs.
+  - apiGroups: [networking.k8s.io]
+    resources: [servicecidrs]
+    verbs: [list]
   # For `weaveipam check`: Services that are pending or have a duplicate IP.
   # Do not add `watch`, because that makes the daemons announce Services.
   - apiGroups: [""]

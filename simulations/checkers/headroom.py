@@ -100,5 +100,5 @@ def _serves_pods(view: View, pool: Pool) -> bool:
     if view.used[pool.name] and not view.names:  # an idle name also counts as used
         return True
     return pool.network == DEFAULT_NETWORK and not (
-        pool.manual or pool.namespace_selector or pool.pod_selector
+        pool.manual or not pool.pods or pool.namespace_selector or pool.pod_selector
     )

@@ -40,7 +40,7 @@ from weaveipam.core.protocol.requests.allocation import (
 from weaveipam.core.protocol.requests.conflicts import Check, ReportPodMismatches
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.requests.remote import AskMembers, MemberResponses
-from weaveipam.core.protocol.requests.status import GetStatus, Status
+from weaveipam.core.protocol.requests.status import GetMembers, GetStatus, MemberList, Status
 from weaveipam.core.protocol.values import Allocation, Assigned
 from weaveipam.daemon.check.refusals import RefusalTracker
 
@@ -93,6 +93,8 @@ class Allocator:
 
     async def ask(self, request: Request) -> Response:
         """Responds to a request of the plugin."""
+        if isinstance(request, GetMembers):
+            return MemberList(())
         self.asked.append(request)
         try:
             await self.gate.wait()

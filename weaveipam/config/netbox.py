@@ -128,6 +128,8 @@ class Source:
     network: str = option(REQUIRED, _parse_name)
     """The pool's network. Like `manual`, it applies only if the pool does not exist yet."""
     manual: bool = switch()
+    pods: bool = switch()
+    """Whether a new pool is for the pods of a Kubernetes cluster."""
 
 
 def _parse_sources(value: object) -> tuple[Source, ...]:
@@ -202,7 +204,7 @@ class NetBoxConfig(SharedConfig):
         _parse_sources,
         "pool=NAME,prefix=CIDR[,KEY=VALUE]",
         "A NetBox prefix from which a pool gets blocks. Can be repeated. Optional keys: block, low, subnet, "
-        "gateway, network, manual.",
+        "gateway, network, manual, pods.",
     )
     mirror: tuple[str, ...] = option(
         (),

@@ -82,6 +82,7 @@ class PoolDefinition(RangeOptions, total=False):
     announcer_selector: str
     announcer_interfaces: list[str]
     fast_failover: bool
+    pods: bool
     masquerade: bool
 
 

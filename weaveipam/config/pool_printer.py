@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import cast
+from collections.abc import Mapping
+from typing import Any, cast
 
 from ring.address import format_address, format_range
 from weaveipam.config.gateways import gateway_entries
@@ -87,6 +88,15 @@ def for_any_daemon(table: PoolDefinition) -> PoolDefinition:
     if not (table.get("services") and table.get("manual")):
         return table
     return {**table, "labels": {**table.get("labels", {}), MANUAL_LABEL: "true"}}
+
+
+def as_defined(table: Mapping[str, object]) -> dict[str, Any]:
+    """
+    Returns the request body for a table that describes a pool completely, such as one from a backup.
+
+    On Kubernetes, a body without `pods` creates a pool that is not for pods. Null keeps the table's meaning.
+    """
+    return {"pods": None, **table}
 
 
 def _range_entry(part: PoolRange, gateway: RangeOptions, *, subnets: bool) -> str | RangeDefinition:

@@ -177,6 +177,14 @@ _SETTINGS = (
         default=False,
     ),
     Setting(
+        "pods",
+        Type.SWITCH,
+        "--pods",
+        "Route the pool as a pod network, and use it for pods that request no pool. Default: on, except "
+        "that `pool create` on Kubernetes needs this flag.",
+        default=True,
+    ),
+    Setting(
         "node_selector",
         Type.SELECTOR,
         "--node-selector S",

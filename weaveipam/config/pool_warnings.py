@@ -145,7 +145,9 @@ def node_in_pool(table: PoolDefinition, members: Iterable[Mapping[str, Any]]) ->
         table: The pool's `definition`, as returned by the HTTP API.
         members: The cluster's members, as returned by the HTTP API.
     """
-    is_opt_in = any(table.get(key) for key in ("manual", "disabled", "services"))
+    is_opt_in = any(table.get(key) for key in ("manual", "disabled", "services")) or not table.get(
+        "pods", True
+    )
     if (
         is_opt_in
         or table.get("kind") == "aggregate"

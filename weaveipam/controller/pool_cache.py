@@ -29,7 +29,7 @@ from weaveipam.client.responses import PoolChanges
 from weaveipam.client.results import Allocation, plain
 from weaveipam.client.results import Pool as PoolResult
 from weaveipam.config.pool_definition import PoolDefinition, RangeDefinition, holds_services
-from weaveipam.config.pool_printer import for_any_daemon, from_any_daemon
+from weaveipam.config.pool_printer import as_defined, for_any_daemon, from_any_daemon
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.ranges import RANGE_SETTING_KEYS
 from weaveipam.controller.address_set import AddressSet, address_set, union_of
@@ -271,7 +271,9 @@ class PoolCache:
             wait_s = (
                 self._removal_timeout_s(name) if usable_in(before) - usable_in(table) else CONSENSUS_TIMEOUT_S
             )
-            pool = await self._daemon.sync_pool(name, for_any_daemon(table), replace=True, wait=wait_s)
+            pool = await self._daemon.sync_pool(
+                name, as_defined(for_any_daemon(table)), replace=True, wait=wait_s
+            )
             self._cache_write_result(name, pool)
             return
         await self.create(table)
@@ -280,7 +282,7 @@ class PoolCache:
         """Creates a pool and its network. The daemon rejects this if a different pool has the same name."""
         if table["network"] != DEFAULT_NETWORK:
             await self._daemon.create_network(table["network"], wait=CONSENSUS_TIMEOUT_S)
-        pool = await self._daemon.create_pool(wait=CONSENSUS_TIMEOUT_S, **for_any_daemon(table))
+        pool = await self._daemon.create_pool(wait=CONSENSUS_TIMEOUT_S, **as_defined(for_any_daemon(table)))
         self._cache_write_result(table["name"], pool)
 
     async def patch(self, name: str, change: Document) -> None:

@@ -108,6 +108,8 @@ def why_denied(pool: Pool, client: Client, specified: Specified) -> Denial | Non
     is_opt_in = pool.manual if client.kind is Kind.SERVICE else pool.is_opt_in
     if is_opt_in and specified is Specified.NOTHING:
         return Denial("serves only requests that specify it")
+    if client.kind is Kind.POD and not pool.pods and specified is Specified.NOTHING:
+        return Denial("is not for pods, unless they specify it")
     return _why_unselected(pool, client)
 
 

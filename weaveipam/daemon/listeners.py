@@ -33,6 +33,7 @@ from weaveipam.daemon.http.check import FINDINGS, report_routes
 from weaveipam.daemon.http.describe.report import WORKLOADS
 from weaveipam.daemon.http.events import EVENTS
 from weaveipam.daemon.http.holders import ELECTION
+from weaveipam.daemon.http.kubernetes_pools import SERVICE_CIDRS
 from weaveipam.daemon.http.pods import FIND_PODS, ISOLATED_PODS
 from weaveipam.daemon.http.replies import WARN_OF_HOLDER, WarnOfHolder
 from weaveipam.daemon.http.routes import CHANGE_WAITER
@@ -88,6 +89,7 @@ class Backend(NamedTuple):
         app[PREVIEW] = self.kubernetes.preview
         app[FIND_PODS] = self.kubernetes.find_pods
         app[ISOLATED_PODS] = self.kubernetes.isolated_pods
+        app[SERVICE_CIDRS] = self.kubernetes.service_cidrs
         app[FINDINGS] = self.findings
         app[EVENTS] = reporter.recent
         warn: WarnOfHolder = partial(warn_of_holder, sandboxes)

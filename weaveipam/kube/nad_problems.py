@@ -16,6 +16,12 @@ from weaveipam.kube.events import MESSAGE_MAX
 NAME = "weaveipam-secondary-networks"
 SIZE_MAX_BYTES = 256 * 1024
 """The size limit: a quarter of a ConfigMap's maximum, because every daemon may read it every few seconds."""
+EARLIER = "may-use-pod-pools"
+"""
+The key with the names of the CNI networks that may draw from the pod network's pools without naming them.
+
+COMPAT(0.12.0, stored): they are the networks without a range or pool that existed before the upgrade.
+"""
 POOL_PENDING = "PoolPending"
 """The reason for a valid NAD whose pool the daemons cannot create yet."""
 
@@ -37,6 +43,8 @@ class NadProblems(NamedTuple):
     problems: tuple[NadProblem, ...]
     omitted: int = 0
     """The number of problems that exceeded the size limit."""
+    earlier: tuple[str, ...] | None = None
+    """The value of `EARLIER`, or None if the controller is still that of 0.12.0."""
 
 
 def encode_problems(problems: Iterable[NadProblem]) -> dict[str, str]:
@@ -59,6 +67,7 @@ def decode_problems(config_map: Object) -> NadProblems | None:
     try:
         rows = [json.loads(line) for line in data.get("problems", "").splitlines()]
         problems = tuple(NadProblem(*(str(row[field]) for field in NadProblem._fields)) for row in rows)
-        return NadProblems(problems, int(data.get("omitted", 0)))
+        earlier = tuple(data[EARLIER].split()) if EARLIER in data else None
+        return NadProblems(problems, int(data.get("omitted", 0)), earlier)
     except (ValueError, LookupError, TypeError):
         return None

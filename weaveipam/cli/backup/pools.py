@@ -24,7 +24,7 @@ from weaveipam.client import api
 from weaveipam.config.freed_addresses import freed_as_side_effect
 from weaveipam.config.pool_holds import hold_of, with_held_blocks, with_hold
 from weaveipam.config.pool_patch import apply_replacement
-from weaveipam.config.pool_printer import pool_table
+from weaveipam.config.pool_printer import as_defined, pool_table
 from weaveipam.config.pool_settings import name_problem
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.decisions.pool_change import request_for
@@ -207,7 +207,7 @@ class PoolRestorer:
         """
         hold = [format_range(*span) for span in hold_of(pool)]
         pool = with_held_blocks(pool, recorded_blocks(pool, self._records))
-        body: dict[str, object] = {**(definition or {}), "hold": hold}
+        body: dict[str, object] = {**(as_defined(definition) if definition else {}), "hold": hold}
         if blocks := [
             f"{block.node}={format_range(block.family, block.range)}" for block in pool.held_blocks
         ]:

@@ -45,6 +45,7 @@ from weaveipam.cli.imports.addresses import ImportOptions, Outcome, PoolRow
 from weaveipam.cli.imports.reservation_labels import FINISHED, KEPT, UNRECORDED, ranges_patch, read_ranges
 from weaveipam.client import api
 from weaveipam.client.responses import ChangedPool, PoolChanged
+from weaveipam.config.pool_printer import as_defined
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.values import (
     DEFAULT_NETWORK,
@@ -259,7 +260,7 @@ class PoolAdopter:
             if self._options.dry_run:
                 self.planned += map(parse_range, ranges)
             else:
-                self._remember_pool(_apply(api.create_pool(settings, CONSENSUS_TIMEOUT_S)))
+                self._remember_pool(_apply(api.create_pool(as_defined(settings), CONSENSUS_TIMEOUT_S)))
         except Refused as refused:
             return _row(name, ranges, Outcome.FAILED, refused.message)
         return _row(name, ranges, CREATED, ". ".join(notes))

@@ -269,7 +269,7 @@ def _check_pod_pool_remains(tables: Mapping[str, PoolDefinition], plans: Mapping
 
 
 def _serves_pods(table: PoolDefinition) -> bool:
-    return bool(table) and not (table.get("manual") or table.get("services"))
+    return bool(table) and table.get("pods", True) and not (table.get("manual") or table.get("services"))
 
 
 def _not_applied(why: str) -> Condition:

@@ -14,6 +14,7 @@ from functools import partial
 from weaveipam.config.pools import KEYS
 from weaveipam.controller.address_set import address_set
 from weaveipam.controller.manager import Controller, Manager
+from weaveipam.controller.pools.cidr_overlaps import CidrOverlaps
 from weaveipam.controller.pools.config_sync import ConfigSync
 from weaveipam.controller.pools.deletion import (
     POOLS,
@@ -28,10 +29,16 @@ from weaveipam.controller.pools.deletion import (
 from weaveipam.controller.pools.index import PoolIndex
 from weaveipam.controller.pools.reservations import Reservations
 from weaveipam.controller.pools.spec import camel, object_name, pool_name, ranges_of, spec_of
-from weaveipam.controller.pools.sync import PoolSync, applied_condition, deleting_condition, was_applied
+from weaveipam.controller.pools.sync import (
+    OVERLAPPING,
+    PoolSync,
+    applied_condition,
+    deleting_condition,
+    was_applied,
+)
 from weaveipam.controller.pools.usage import PoolCounts
 from weaveipam.core.protocol.name_pools import are_name_addresses
-from weaveipam.core.protocol.pool_labels import BGP_LABEL, LAYER2_LABEL, MANUAL_LABEL
+from weaveipam.core.protocol.pool_labels import BGP_LABEL, LAYER2_LABEL, MANUAL_LABEL, PODS_LABEL
 from weaveipam.core.protocol.wording import listed
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import Client, Object
@@ -59,7 +66,7 @@ Seconds between two attempts to delete a pool that is in use.
 It is also how long a pool must be missing before its WeavePool is deleted.
 """
 
-_SETTING_LABELS = (LAYER2_LABEL, BGP_LABEL, MANUAL_LABEL)
+_SETTING_LABELS = (LAYER2_LABEL, BGP_LABEL, MANUAL_LABEL, PODS_LABEL)
 """The labels that store settings which earlier releases do not know, and copy into a WeavePool's spec."""
 
 
@@ -111,6 +118,7 @@ class PoolController:
         self._reservations = Reservations(controller, self._enqueue)
         self._deletions = PoolDeletions(manager, self._counts)
         self._index = PoolIndex()
+        self._overlaps = CidrOverlaps(controller, self._enqueue)
         self._config = ConfigSync(controller, self._is_edited, self._enqueue, pod_network=pod_network)
         self._sync = PoolSync(
             controller, self._objects, self._counts, self._reservations, self._config.configured
@@ -136,6 +144,7 @@ class PoolController:
         """Enqueues the WeavePools of changed pools, and the pools that have no WeavePool."""
         if changed:
             self._reservations.note_pools(changed)
+            self._overlaps.note_pools(changed)
             self._enqueue(changed)
             self._queue.add_all(self._sync.refused)  # another pool may have freed the addresses they need
             if len(self._pools.tables) <= COUNT_SOON_MAX:
@@ -215,6 +224,8 @@ class PoolController:
             spec["services"] = "bgp"
         if labels.get(MANUAL_LABEL) == "true" and before.get("services"):
             spec["manual"] = before.get("manual", True)
+        if labels.get(PODS_LABEL) == "false":
+            spec["pods"] = before.get("pods", False)
         # `ConfigSync` may regard the mode as applied, and would then never restore it.
         if LAYER2_LABEL in labels and self._config.configured(pool_name(item)).get("services") == "layer2":
             spec["services"] = "layer2"
@@ -232,6 +243,8 @@ class PoolController:
             condition = (
                 drain or self._config.conditions.get(pool) or applied_condition(self._sync.table(pool))
             )
+            if condition.reason == "Ready" and pool in self._overlaps.messages:
+                condition = condition._replace(reason=OVERLAPPING, message=self._overlaps.messages[pool])
             await self._sync.write(item, pool, condition)
             return Result(DELETE_S) if drain else DONE
         if obstacle := await self._deletions.delete_pool(pool):

@@ -86,7 +86,9 @@ def describe_clients(table: PoolDefinition) -> str:
     if mode := table.get("services"):
         return f"Services/{mode}"
     manager = table.get("labels", {}).get(MANAGED_BY_LABEL, "")
-    return {"services": "Services", "claims": "Machines"}.get(manager, "Pods")
+    return {"services": "Services", "claims": "Machines"}.get(
+        manager, "Pods" if table.get("pods", True) else "Other"
+    )
 
 
 def describe_usage(rows: Sequence[ClusterPool]) -> str:

@@ -62,8 +62,8 @@ from weaveipam.kube.workqueue import RetryError
 
 _DELETING = "Deleting"
 DRAINING, NOT_APPLIED = "Draining", "NotApplied"
-_UNUSABLE = "Unusable"
-_APPLIED_REASONS = ("Ready", "Disabled", _UNUSABLE, _DELETING, DRAINING, NOT_APPLIED)
+_UNUSABLE, OVERLAPPING = "Unusable", "OverlapsServiceCIDR"
+_APPLIED_REASONS = ("Ready", "Disabled", _UNUSABLE, OVERLAPPING, _DELETING, DRAINING, NOT_APPLIED)
 """
 The reasons of the Ready condition that mean that the WeavePool's spec has been applied to the pool.
 

@@ -135,7 +135,9 @@ class NadReconciler:
             if event.reason not in {NOT_IMPORTED, _IN_USE}
             and not (event.reason == "NoPool" and nad in unused)
         ]
-        is_published = await ProblemPublisher(self._manager).publish(problems)
+        is_published = await ProblemPublisher(self._manager).publish(
+            problems, (nad.ipam.cni_network for nad in rangeless)
+        )
         if rangeless or not is_published or any(event.reason in _RETRIED for *_, event in problems):
             return Result(RETRY_S)
         return None

@@ -6,14 +6,14 @@ When a daemon rejects a pod's request, it reads the ConfigMap to explain the cau
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from cni.nad import NadIpam
 from weaveipam.controller.manager import Manager
 from weaveipam.errors import WeaveipamError
 from weaveipam.kube.client import CONFIG_MAPS
 from weaveipam.kube.events import Event
-from weaveipam.kube.nad_problems import NAME, NadProblem, encode_problems
+from weaveipam.kube.nad_problems import EARLIER, NAME, NadProblem, encode_problems
 
 _LABELS = {"app.kubernetes.io/name": "weaveipam-controller"}
 
@@ -24,12 +24,13 @@ class ProblemPublisher:
     def __init__(self, manager: Manager) -> None:
         self._manager = manager
 
-    async def publish(self, problems: Sequence[tuple[str, NadIpam, Event]]) -> bool:
+    async def publish(self, problems: Sequence[tuple[str, NadIpam, Event]], rangeless: Iterable[str]) -> bool:
         """
         Updates the published problems if they have changed, and recreates the ConfigMap if it was deleted.
 
         Args:
             problems: For each problem, the NAD as `NAMESPACE/NAME`, its `ipam` block and the warning.
+            rangeless: The names of the CNI networks that specify no range or pool.
 
         Returns:
             Whether the ConfigMap is up to date. API errors are logged instead of raised.
@@ -40,7 +41,10 @@ class ProblemPublisher:
         )
         try:
             stored = await client.ensure(CONFIG_MAPS, NAME, namespace, _LABELS)
-            if not data.items() <= (stored.get("data") or {}).items():
+            before = stored.get("data") or {}
+            if EARLIER not in before:  # only an earlier release writes data without it
+                data[EARLIER] = " ".join(sorted(set(rangeless))) if before else ""
+            if not data.items() <= before.items():
                 await client.patch(CONFIG_MAPS, NAME, {"data": data}, namespace)
         except WeaveipamError as error:
             self._manager.log.api_failed(error)

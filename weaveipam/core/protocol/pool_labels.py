@@ -38,6 +38,8 @@ MANUAL_LABEL = "weaveipam.io/manual"
 """The label that stores `Pool.manual` of a Service pool."""
 MASQUERADE_LABEL = "weaveipam.io/masquerade"
 """The label that stores `Pool.masquerade`."""
+PODS_LABEL = "weaveipam.io/pods"
+"""The label that stores `Pool.pods`."""
 _DIGITS_PER_LABEL = 62
 
 
@@ -116,6 +118,7 @@ _FORMATS: Mapping[str, _Format] = {
     "services": _Format(_write_mode, _read_mode),
     "restricted": _switch("weaveipam.io/restricted"),
     "masquerade": _switch(MASQUERADE_LABEL, default=None),
+    "pods": _switch(PODS_LABEL, default=True),
     "fast_failover": _switch("weaveipam.io/fast-failover"),
     "announcer_selector": _text("weaveipam.io/announcer-selector"),
     "announcer_interfaces": _words("weaveipam.io/announcer-interfaces"),

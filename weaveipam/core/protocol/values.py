@@ -337,6 +337,13 @@ class Pool:
     """The selector for the nodes that announce the addresses. If it is empty, `node_selector` applies."""
     announcer_interfaces: tuple[str, ...] = ()
     """Regular expressions for the whole names of the announcing interfaces. By default, all interfaces."""
+    pods: bool = True
+    """If False, pods get its addresses only on request, and the wildcard of `routes.pools` skips it."""
+
+    @property
+    def is_opt_in_for_pods(self) -> bool:
+        """Whether pods never get an address from the pool unless they specify it."""
+        return self.is_opt_in or not self.pods
 
     @property
     def is_opt_in(self) -> bool:

@@ -182,7 +182,8 @@ def _implied_by_ranges(request: PoolChoice, want: Want, pools: Pools) -> frozens
     whole range. Otherwise a pod network's subnet would take addresses that an administrator has reserved for
     machines.
     """
-    manual = [pool for pool in _overlapping(request.network, want, pools) if pool.is_opt_in]
+    overlapping = _overlapping(request.network, want, pools)
+    manual = [it for it in overlapping if (it.is_opt_in_for_pods if request.subject.name else it.is_opt_in)]
     is_covered = not _addresses_outside(manual, want)
 
     def is_implied(pool: Pool) -> bool:

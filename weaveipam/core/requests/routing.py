@@ -195,7 +195,7 @@ def _select_pools(
     """Returns the pools to route, and the name and reason for each requested pool that cannot be routed."""
     reasons = {pool.name: _why_unrouted(pool) for pool in pools}
     named = {*(query.pools or reasons)} - {ALL}
-    selected_names = named.union(pool.name for pool in pools if ALL in query.pools and _has_gateway(pool))
+    selected_names = named.union(pool.name for pool in pools if ALL in query.pools and _is_for_pods(pool))
     routed = tuple(pool for pool in pools if not reasons[pool.name] and pool.name in selected_names)
     for name in named:
         if name not in reasons:
@@ -203,8 +203,8 @@ def _select_pools(
     return routed, tuple((name, reasons[name]) for name in sorted(named) if query.pools and reasons[name])
 
 
-def _has_gateway(pool: Pool) -> bool:
-    return any(addresses.gateway is not None for addresses in pool.ranges)
+def _is_for_pods(pool: Pool) -> bool:
+    return pool.pods and any(addresses.gateway is not None for addresses in pool.ranges)
 
 
 def _why_unrouted(pool: Pool) -> str:

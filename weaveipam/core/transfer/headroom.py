@@ -131,7 +131,9 @@ class Headroom:
     def is_default(self, pool_slice: PoolSlice) -> bool:
         """Returns whether a slice serves any pod on this node that does not specify a pool."""
         pool = self._local.pools[pool_slice.pool]
-        if pool.network != DEFAULT_NETWORK or pool.is_opt_in or pool.namespace_selector or pool.pod_selector:
+        if pool.network != DEFAULT_NETWORK or pool.is_opt_in_for_pods:
+            return False
+        if pool.namespace_selector or pool.pod_selector:
             return False
         return selects_node(pool.node_selector, self._local.node_labels)
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -38,6 +38,7 @@ from weaveipam.core.protocol.values import HeldBlock, Pool
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.http.documents import pool_changed_document
 from weaveipam.daemon.http.fields import Fields
+from weaveipam.daemon.http.kubernetes_pools import reject_service_cidrs, with_purpose
 from weaveipam.daemon.http.operations import routes_of
 from weaveipam.daemon.http.replies import NodeRefusalError, as_json, reply
 from weaveipam.daemon.http.schema import allocate_request
@@ -57,6 +58,9 @@ The most attempts to create a pool from a free block of its parent pool.
 
 Finding a free block does not reserve it, so another client can allocate from it before the new pool exists.
 """
+
+_Check = Callable[[Pool], Awaitable[None]]
+"""Raises RequestError if a pool must not be created."""
 
 
 def routes(ask: Ask) -> list[web.RouteDef]:
@@ -79,15 +83,26 @@ class _Handlers:
     async def create(self, request: web.Request, query: Fields) -> web.Response:
         """Creates a pool. The request is idempotent."""
         wait_s, _ = query["wait"], query["drain"]  # `drain` is only read to validate it
-        settings = without_unset(parse_body(await request.read()))
+        body = parse_body(await request.read())
+        listing = await self.ask(GetPools((str(body.get("name")),)))
+        current = next((use.pool for use in listing.pools), None) if isinstance(listing, PoolList) else None
+        settings = without_unset(with_purpose(request, body, current))
         length = bare_prefix_length(settings)
         create = self._create if length is None else functools.partial(self._create_from_parent, length)
-        return await reply(await create(settings, wait_s))
+        # A restore brings back pools that were serving, and a repeated request adds no range.
+        check = (
+            None if HOLD in settings or current else functools.partial(reject_service_cidrs, request, None)
+        )
+        return await reply(await create(settings, wait_s, check))
 
-    async def _create(self, settings: Mapping[str, Any], wait_s: float) -> Response:
+    async def _create(
+        self, settings: Mapping[str, Any], wait_s: float, check: _Check | None = None
+    ) -> Response:
         with _as_request_error():
             # Parse in a thread, so that other clients are served in the meantime.
             pool = await asyncio.to_thread(_parse_with_hold, parse_pool, settings)
+        if check is not None:
+            await check(pool)
         response = await self.ask(ChangePool(pool.name, None, pool, wait_s=wait_s))
         if isinstance(response, Refusal) and response.reason is Reason.CONFLICT:
             current = await self._get_pool(pool.name)
@@ -95,7 +110,9 @@ class _Handlers:
                 return await self.ask(ChangePool(pool.name, None, current, wait_s=wait_s))
         return response
 
-    async def _create_from_parent(self, length: int, settings: Mapping[str, Any], wait_s: float) -> Response:
+    async def _create_from_parent(
+        self, length: int, settings: Mapping[str, Any], wait_s: float, check: _Check | None
+    ) -> Response:
         """Creates a pool from a free block of a parent pool, with the prefix length `length`."""
         dry_run = block_request(settings, length, wait_s)
         response: Response = Refusal(Reason.IN_USE, "")
@@ -107,7 +124,9 @@ class _Handlers:
             if not isinstance(proposal, Allocated):
                 return proposal
             (block,) = proposal.allocation.addresses
-            response = await self._create(settings_with_block(settings, block.family, block.range), wait_s)
+            response = await self._create(
+                settings_with_block(settings, block.family, block.range), wait_s, check
+            )
             if not isinstance(response, Refusal) or response.reason not in {Reason.IN_USE, Reason.CONFLICT}:
                 break  # otherwise part of the block was taken in the meantime, so try again
         return response
@@ -126,14 +145,15 @@ class _Handlers:
         settings, may_free = await _read_settings(request), query["free_addresses"]
 
         def change(current: Pool) -> Pool:
-            updated = _parse_with_hold(functools.partial(edit, current), settings)
+            stated = settings if edit is apply_patch else with_purpose(request, settings, current)
+            updated = _parse_with_hold(functools.partial(edit, current), stated)
             if HOLD not in settings:
                 _protect_hold(current, updated)
             if not may_free:
                 _protect_kept_out(current, updated, settings if edit is apply_patch else {})
             return updated
 
-        return await self._change(request, query, change)
+        return await self._change(request, query, change, is_restore=HOLD in settings)
 
     async def disable(self, request: web.Request, query: Fields) -> web.Response:
         """Stops allocating addresses from a pool."""
@@ -144,7 +164,7 @@ class _Handlers:
         return await self._change(request, query, functools.partial(replace, disabled=False))
 
     async def _change(
-        self, request: web.Request, query: Fields, change: Callable[[Pool], Pool]
+        self, request: web.Request, query: Fields, change: Callable[[Pool], Pool], *, is_restore: bool = False
     ) -> web.Response:
         wait_s, drain = query["wait"], query["drain"]
         name = request.match_info["name"]
@@ -153,6 +173,8 @@ class _Handlers:
             return await self._unknown_pool_reply(name)
         with _as_request_error():
             updated = await asyncio.to_thread(change, current)
+        if not is_restore:
+            await reject_service_cidrs(request, current, updated)
         response = await self.ask(ChangePool(name, current, updated, drain, wait_s))
         if isinstance(response, PoolChanged):
             freed = await asyncio.to_thread(freed_addresses, current, updated)

@@ -40,6 +40,7 @@ from weaveipam.daemon.reload import Reloader
 from weaveipam.daemon.transport.advertise import AdvertisedEndpoint
 from weaveipam.kube.access import from_pod
 from weaveipam.kube.client import Client
+from weaveipam.kube.service_cidrs import ServiceCidr, read_service_cidrs
 from weaveipam.system.tasks import Work, keep_running, stop_with
 
 
@@ -68,6 +69,7 @@ class KubernetesParts(NamedTuple):
     workloads: WorkloadReader | None = None
     isolated_pods: Callable[[], dict[str, list[str]] | None] = dict
     """Returns what `IsolatedPods.addresses` does."""
+    service_cidrs: Callable[[], Awaitable[list[ServiceCidr]]] | None = None
 
 
 def _calico_detections(node: NodeWatch, pods: PodCache) -> list[CalicoDetection] | None:
@@ -175,4 +177,5 @@ async def start_kubernetes(
         PodLocator(client).find,
         WorkloadReader(client),
         isolated.addresses,
+        partial(read_service_cidrs, client),
     )

@@ -336,6 +336,8 @@ class BlockSupplier:
             pool = await self._daemon.pool(source.pool)
         except NoSuchPoolError:
             settings = {"network": source.network, "manual": source.manual}
+            if source.pods:
+                settings["pods"] = True
             await self._daemon.create_pool(source.pool, entries, wait=CONSENSUS_WAIT_S, **settings)
         else:
             await self._daemon.update_pool(

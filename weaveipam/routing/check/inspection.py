@@ -35,7 +35,7 @@ from weaveipam.routing.check.forward_watch import ForwardWatch
 from weaveipam.routing.check.kube_proxy import FlushWatch, kube_proxy_findings, pod_prefixes
 from weaveipam.routing.check.local_policy import local_policy_findings
 from weaveipam.routing.check.packet_loss import ProbeResult, diagnose_losses
-from weaveipam.routing.check.path_monitor import PathMonitor
+from weaveipam.routing.check.path_monitor import REFUSED, PathMonitor
 from weaveipam.routing.check.policy_marks import mark_findings
 from weaveipam.routing.check.probe import Prober
 from weaveipam.routing.check.transit import Sources
@@ -165,10 +165,11 @@ class HostInspector:
     def _monitor_paths(self, routed: AppliedRouting, down: Collection[str], *, is_periodic: bool) -> None:
         """Runs a round of the path monitor, and forgets the losses of the nodes that respond or are down."""
         with self._paths_lock:
-            reports = []
+            reports: list[Problem | Report] = []
             try:
                 if self._config.monitor_paths:
                     self._monitor.run_round(routed.view, routed.prefixes, routed.mtu)
+                    reports += [REFUSED] if self._monitor.is_refused else []
             except OSError as error:
                 why = f"{error.strerror}. The process needs NET_RAW, and the address family AF_PACKET"
                 reports.append(Report.warning("paths-not-monitored", why=why))

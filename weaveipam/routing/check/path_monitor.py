@@ -7,11 +7,13 @@ starts the diagnosis in `probe`, which decides.
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Collection, Mapping, Sequence
 from typing import TypeAlias
 
 from ring.address import Family, Range
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.routing.check.flows import SYN, Flow, send_flows
 from weaveipam.routing.check.packet_loss import LOSS_MIN, SAMPLES, worst_loss
 from weaveipam.routing.check.partners import choose_partners
@@ -21,6 +23,14 @@ from weaveipam.routing.model import Prefix, View
 LASTING_S = 15.0
 """Seconds for which a node's probes must fail before that is worth a diagnosis."""
 _TIMEOUT_S = 0.5
+REFUSED = Problem(
+    "not-probed",
+    "this host drops its own probes to the pod addresses of other nodes, so pod traffic may be blocked too",
+).with_advice(
+    "If a pool overlaps a ServiceCIDR, kube-proxy drops them. Otherwise allow the host's output from and to "
+    "pod addresses for TCP port 9 and UDP port 33434, or set `monitor_paths = false` in [routes]."
+)
+"""The finding while `PathMonitor.is_refused`."""
 
 Ranges: TypeAlias = Mapping[Family, Mapping[str, Range]]
 """One address range for each family and node."""
@@ -37,6 +47,13 @@ class PathMonitor:
         """The nodes that failed the last round, each with the monotonic time since which it has failed."""
         self.passing: Collection[str] = ()
         """The nodes that passed the last round."""
+        self._refused_at = math.inf
+        """Since when this host's firewall has dropped all probes as they were sent."""
+
+    @property
+    def is_refused(self) -> bool:
+        """Whether the host has refused to send the probes for `LASTING_S`, so that the paths are unknown."""
+        return time.monotonic() - self._refused_at >= LASTING_S
 
     def lasting(self) -> list[str]:
         """Returns the nodes whose probes have failed for at least `LASTING_S`."""
@@ -57,10 +74,9 @@ class PathMonitor:
         partners = {node for ranges in self._ranges.values() for node in ranges} - {view.name}
         began_at, fails = time.monotonic(), dict[str, bool]()
         try:
-            fails = {node: node in self.failing for node in partners} | self._test(
-                view.name, partners, mtu, 1
-            )
-            if changed := {node for node in partners if fails[node] != (node in self.failing)}:
+            fails = {node: True for node in partners if node in self.failing}
+            fails |= self._test(view.name, partners, mtu, 1)
+            if changed := {node for node in fails if fails[node] != (node in self.failing)}:
                 fails |= self._test(view.name, changed, mtu, SAMPLES)
         finally:
             self.failing = {node: self.failing.get(node, began_at) for node in fails if fails[node]}
@@ -76,6 +92,7 @@ class PathMonitor:
             for size_bytes in (SYN, mtu)
         ]
         samples = send_flows(flows, _TIMEOUT_S)
+        self._refused_at = min(self._refused_at, time.monotonic()) if flows and not samples else math.inf
         return {
             node: worst_loss([it for it in samples if it.flow.node == node]) >= LOSS_MIN
             for node in {it.flow.node for it in samples}

@@ -29,6 +29,31 @@
   {{- end }}
 {{- end }}
 
+{{/* Fails if a pool of a first install overlaps a ServiceCIDR. Later, the daemons reject new ranges. */}}
+{{- define "weaveipam.checkServiceCIDRs" }}
+  {{- range $object := (lookup "networking.k8s.io/v1" "ServiceCIDR" "" "").items }}
+    {{- range $cidr := .spec.cidrs }}
+      {{- $taken := dict "text" $cidr "name" $cidr }}
+      {{- include "weaveipam.span" $taken }}
+      {{- range $pool := $ }}
+        {{- $isApart := or (ne (.network | default "default") "default") (eq (toString .pods) "false") }}
+        {{- range kindIs "slice" .ranges | ternary .ranges (list .ranges) }}
+          {{- $text := toString . }}
+          {{- if kindIs "map" . }}{{ $text = toString (get . "range") }}{{ end }}
+          {{- $span := dict "text" (nospace $text) "name" $text }}
+          {{- include "weaveipam.span" $span }}
+          {{- $meets := and (le $span.first $taken.last) (le $taken.first $span.last) }}
+          {{- if and $meets (eq (len $span.first) (len $taken.first)) (not $isApart) }}
+            {{- fail (print
+              "the range " $text " of the pool " $pool.name " overlaps " $cidr " of the ServiceCIDR "
+              $object.metadata.name ", from which Services get their cluster IPs. Choose another range") }}
+          {{- end }}
+        {{- end }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+
 {{/* Sets `first` and `last` to the bits of both ends of the range in `text`. Errors include its `name`. */}}
 {{- define "weaveipam.span" }}
   {{- $prefix := regexFind "/[0-9]{1,3}$" .text }}

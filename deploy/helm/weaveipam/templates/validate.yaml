@@ -90,6 +90,10 @@ the tag with which the chart was packaged is always right.
   {{- $config := include "weaveipam.config" . | fromToml }}
   {{- include "weaveipam.listPools" $config }}
   {{- include "weaveipam.checkPools" $config.pool }}
+  {{- $hasCIDRs := .Capabilities.APIVersions.Has "networking.k8s.io/v1/ServiceCIDR" }}
+  {{- if and $hasCIDRs (not (include "weaveipam.isInstalled" .)) }}
+    {{- include "weaveipam.checkServiceCIDRs" ($config.pool | default list) }}
+  {{- end }}
 {{- end }}
 {{- if and $values.services.pools (not $values.services.enabled) }}
   {{- fail "services.pools needs services.enabled. Set it to true, or remove the pools" }}

@@ -8,7 +8,7 @@ from ring.address import Family, Range
 from weaveipam.core.protocol.values import Pool
 
 ALL = "*"
-"""A wildcard for all pools that have a gateway, which routed pods need."""
+"""A wildcard for all pools for pods that have a gateway, which routed pods need."""
 
 
 @dataclass(frozen=True, slots=True)

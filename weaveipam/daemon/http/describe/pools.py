@@ -116,6 +116,8 @@ def _access(pool: Pool) -> str:
         anybody = "any client whose range is in it"
     else:
         anybody = "any Service" if pool.services else "any client"
+        if not (pool.pods or pool.is_opt_in):
+            anybody += " (pods only on request)"
     selected = " and ".join(
         f"{noun} with {selector}"
         for key, noun in _SELECTORS.items()

@@ -141,6 +141,7 @@ class LargeCluster:
             place=self._lab.place(name),
             preset=PRESET,
             config=self._config,
+            has_default_key=True,
             account=self._directory / "account",
             port=self._port,
         )

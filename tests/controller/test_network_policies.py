@@ -15,7 +15,7 @@ from support.machine_claims import DEPLOY
 from support.manager import managing
 from support.patience import PATIENCE_S
 from weaveipam.client.cluster_problems import ClusterProblem
-from weaveipam.config.cluster_facts import K3S_ARGUMENTS
+from weaveipam.config.cluster_facts import ENFORCED_BY, ENFORCER, K3S_ARGUMENTS
 from weaveipam.controller import network_policies
 from weaveipam.controller.shared_kinds import ALL_NODES
 from weaveipam.daemon.kubernetes.check.enforcement import policy_findings
@@ -24,8 +24,6 @@ from weaveipam.kube.client import DAEMON_SETS, EVENTS, NODES, Client
 from weaveipam.kube.migration import LABEL
 from weaveipam.kube.policies import (
     DAEMON_SET,
-    ENFORCED_BY,
-    ENFORCER,
     POLICIES,
     enables_k3s_enforcer,
     read_enforcement,

@@ -47,7 +47,18 @@ class Host:
         agent = [sys.executable, "-m", "weaveipam", "agent", "--name", self.name, "--preset", "test"]
         places = ["--data-dir", str(self.directory / "data"), "--socket", str(self.directory / "api.sock")]
         # Unlike `within`, this also shows the devices of the namespace in /sys, where the daemon looks.
-        command = ["ip", "netns", "exec", self.space, *agent, *places, "--log-format", "json", *more]
+        command = [
+            "ip",
+            "netns",
+            "exec",
+            self.space,
+            *agent,
+            *places,
+            "--log-format",
+            "json",
+            "--no-create-key",
+            *more,
+        ]
         with (self.directory / "log").open("ab") as log:
             self.process = subprocess.Popen(command, stderr=log)
         self.wait(lambda: bool(self.api.ask("GET", "/readyz")))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator, Callable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -134,10 +134,7 @@ def cluster(
     if why := why_unavailable():
         pytest.skip(why)
     directory = tmp_path_factory.mktemp("describe")
-    (config := directory / "config.toml").write_text("wait_for_api_server = true\n")
     with AnnouncingCluster(directory, own_api_server.kubeconfig, 3, "lan") as started:
-        for daemon in started.daemons.values():
-            daemon.plan = replace(daemon.plan, config=config)
         started.allow(DEPLOY / "services" / "node-rights.yaml")
         started.install_controller()
         started.start(*NODES)

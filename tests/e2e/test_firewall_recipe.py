@@ -113,7 +113,7 @@ def test_the_range_identifies_the_namespace(site: Site) -> None:
     for number, request in enumerate(
         ({"weaveipam.io/pools": "partners"}, {"weaveipam.io/addresses": "10.247.0.99"})
     ):
-        with pytest.raises(PluginError, match="restricted"):
+        with pytest.raises(PluginError, match="serves only namespaces"):
             site.start_pod("default", f"intruder-{number}", request)
 
     for number in range(RANGE.num_addresses - 4):  # the network, broadcast and gateway, and the first pod

@@ -12,7 +12,6 @@ import re
 import textwrap
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from functools import partial
 from ipaddress import ip_address, ip_network
 from itertools import cycle
@@ -209,13 +208,10 @@ def cluster(api_server: ApiServer, tmp_path_factory: pytest.TempPathFactory) -> 
         await apply(client, *(ROOT / "deploy" / it for it in (*Services.manifests, *Attachments.manifests)))
 
     directory = tmp_path_factory.mktemp("recipes")
-    config = directory / "config.toml"
-    config.write_text("wait_for_api_server = true\n")  # or a busy machine would hide a pod's annotations
     with PodCluster(directory, api_server.kubeconfig, len(NODES), (f"pods={POD_CIDR}",)) as started:
         started.install_controller()
         started.administer(install)
         for daemon in started.daemons.values():
-            daemon.plan = replace(daemon.plan, config=config)
             daemon.start()
         for daemon in started.daemons.values():
             daemon.wait_ready()
@@ -240,14 +236,16 @@ def user(cluster: PodCluster) -> Iterator[User]:
 
 
 def test_a_team_s_pool_for_pods(user: User) -> None:
-    """The selected namespaces use the pool until it is full, and others only if they request it."""
+    """The selected namespaces use the pool until it is full, and others cannot request it."""
     user.apply(blocks(POOLS_PAGE, "Create a pool")[0])
     user.run(span(POOLS_PAGE, CHANGE_A_POOL, "kubectl wait"))
     request = yaml.safe_load(span(PODS_PAGE, STATIC_IP, "weaveipam.io/pools").removesuffix(",slow"))
 
     assert is_in(user.start_pod("shop/ours", NODES[1]), FAST)
     assert is_in(user.start_pod("theirs"), POD_CIDR)
-    assert is_in(user.start_pod("requesting", annotations=request), FAST)
+    with pytest.raises(NoAddressError, match="serves only namespaces"):
+        user.start_pod("intruder", annotations=request)
+    assert is_in(user.start_pod("shop/requesting", annotations=request), FAST)
 
     user.delete_pod("shop/ours")
     user.run("""kubectl patch weavepool fast --type=merge -p '{"spec": {"limit": 1}}'""")

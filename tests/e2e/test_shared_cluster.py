@@ -13,7 +13,7 @@ import json
 import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from itertools import count
 from pathlib import Path
@@ -62,7 +62,8 @@ EXEMPTIONS = {
 UNLESS_FOR_POD = " unless the request specifies a pod"
 
 NO_RULE, GATEWAY, RESERVATION = "no rule", "`gateway`", "WeaveReservation"
-SELECTORS, RESTRICTED = "selectors", "selectors with `restricted`"
+NAMESPACE_RULE, SELECTORS = "`namespaceSelector`", "other selectors"
+RESTRICTED = "other selectors with `restricted`"
 DEFAULT_GATEWAY = "the default gateway of a pod pool that reserves the whole range"
 OWN_RANGE_CLIENTS = ("Service group", "Machine claim")
 """The clients that ignore `reserve` if it has their whole range, according to the text below the tables."""
@@ -77,6 +78,7 @@ RULES: dict[str, Callable[[str], Object]] = {
     "`reserve`": lambda address: {"reserve": [address]},
     RESERVATION: lambda _: {},
     "`manual`": lambda _: {"manual": True},
+    NAMESPACE_RULE: lambda _: {},
     SELECTORS: lambda _: {},
     RESTRICTED: lambda _: {"restricted": True},
 }
@@ -159,7 +161,9 @@ def rejected_styles(rule: str, client_kind: str, *, is_for_pod: bool) -> list[st
         styles = REJECTED[rule]
         assert {*styles} & {*CLIENTS[client_kind].styles}, f"{rule} has nothing to reject"
         return styles
-    return rejected_styles(SELECTORS, client_kind, is_for_pod=is_for_pod) if rule == RESTRICTED else []
+    if rule in {NAMESPACE_RULE, RESTRICTED}:
+        return rejected_styles(SELECTORS, client_kind, is_for_pod=is_for_pod)
+    return []
 
 
 def plan_trials(client_kind: str) -> list[Trial]:
@@ -170,14 +174,16 @@ def plan_trials(client_kind: str) -> list[Trial]:
         orders = [RULE_FIRST, WIDENED if kind.can_widen else CREATED]
         if rule == RESERVATION and kind.can_widen:  # the only rule that is not part of the new pool
             orders.append(CREATED)
-        depends_on_pod = EXEMPTIONS[client_kind][0] == rule + UNLESS_FOR_POD
+        depends_on_pod = EXEMPTIONS[client_kind][0].endswith(UNLESS_FOR_POD) and rule in exempt_rules(
+            client_kind, is_for_pod=False
+        )
         for is_for_pod in (False, True) if depends_on_pod else (False,):
             rejected = rejected_styles(rule, client_kind, is_for_pod=is_for_pod)
             for order, style in ((order, style) for order in orders for style in kind.styles):
                 # A client that does not skip a guarded address is stuck only if that address comes first.
                 lot = next(lots)._replace(guards_first=order == RULE_FIRST and rule in ADDRESS_RULES)
-                selected = ""
-                if rule in {SELECTORS, RESTRICTED}:
+                selected = {NAMESPACE_RULE: OTHER_NAMESPACE, SELECTORS: OTHER_LABELS}.get(rule, "")
+                if rule == RESTRICTED:
                     selected = OTHER_LABELS if order == RULE_FIRST else OTHER_NAMESPACE
                 requests = plan_requests(lot, style, is_for_pod=is_for_pod)
                 trials.append(Trial(rule, order, style not in rejected, requests, selected))
@@ -284,11 +290,8 @@ class Trials:
 def cluster(own_api_server: ApiServer, tmp_path_factory: pytest.TempPathFactory) -> Iterator[PodCluster]:
     """One node with a new daemon, because the pools of other tests would only slow it down."""
     directory = tmp_path_factory.mktemp("shared")
-    config = directory / "config.toml"
-    config.write_text("wait_for_api_server = true\n")  # or a busy machine would hide a pod's annotations
     with PodCluster(directory, own_api_server.kubeconfig, 1) as started:
         daemon = started.daemons["node-1"]
-        daemon.plan = replace(daemon.plan, config=config)
         daemon.start()
         started.install_controller()
         daemon.wait_ready()

@@ -49,6 +49,7 @@ class PodPlan(DaemonPlan):
     def of(cls, plan: DaemonPlan, account: Path, port: int) -> Self:
         """Returns a plan that runs the daemon of another plan in a pod."""
         values = {field.name: getattr(plan, field.name) for field in fields(DaemonPlan)}
+        values["has_default_key"] = True
         return cls(**values, account=account, port=port)
 
     def arguments(self) -> list[str]:

@@ -22,7 +22,7 @@ from weaveipam.controller.machine_claims.controller import CLUSTERS
 from weaveipam.controller.machine_claims.restores import ASSIGNED, RESTORE_S, RESTORED_BY
 from weaveipam.controller.manager import POLL_MAX_S
 from weaveipam.core.protocol.values import MANAGED_BY_LABEL
-from weaveipam.kube.client import Kind, Object
+from weaveipam.kube.client import NAMESPACES, Kind, Object
 from weaveipam.kube.objects import DEFINITIONS, condition_of
 
 DEPLOY = Path(__file__).parents[3] / "deploy"
@@ -694,3 +694,30 @@ async def test_restored_claims_get_their_addresses(
         assert "10.7.0.4" == await served(cluster, "pending")
         await cluster.delete(CLAIMS, "pending", *before)
         await cluster.delete(POOLS, "lan")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("ending", ["deleted", "foreground"])
+async def test_a_terminating_namespace_frees_no_running_machine(
+    any_kubeconfig: Path, daemon: Daemon, own: Path, ending: str
+) -> None:
+    """The claim waits for its Cluster, unless a deletion in the foreground makes that wait for the claim."""
+    async with serving_claims(any_kubeconfig, daemon, own, f"ending-{ending}") as cluster:
+        await pool(cluster, "lan", addresses=["10.1.0.0/24"])
+        await cluster.make(CLUSTERS, "prod", {"paused": False}, finalizers=["example.org/machines"])
+        await claim(cluster, "a", "lan", clusterName="prod")
+        address = await served(cluster, "a")
+        await cluster.client.delete(NAMESPACES, cluster.namespace)
+        await cluster.settle()
+        for kind, name in ((CLUSTERS, "prod"), (CLAIMS, "a"), (ADDRESSES, "a"), (POOLS, "lan")):
+            await cluster.client.delete(kind, name, cluster.namespace)  # as the namespace controller does
+        await cluster.settle()
+        assert [address] == [*cluster.keys().values()]
+
+        if ending == "deleted":
+            await cluster.change(CLUSTERS, "prod", metadata={"finalizers": None})
+        else:
+            path = CLUSTERS.path(cluster.namespace, "prod")
+            await cluster.client._call("DELETE", path, {"propagationPolicy": "Foreground"})
+        await cluster.until(CLAIMS, "a", lambda item: not item)
+        await cluster.until_allocated()

@@ -174,6 +174,7 @@ class MachineClaims:
 
 
 def _strip_cluster(item: Object) -> Object:
-    """Strips a Cluster to its identity and the fields that can pause it."""
+    """Strips a Cluster to its identity, its finalizers and the fields that can pause it."""
     metadata = {**only_identity(item)["metadata"], "annotations": item["metadata"].get("annotations")}
+    metadata["finalizers"] = item["metadata"].get("finalizers") or ()
     return {"metadata": metadata, "spec": {"paused": (item.get("spec") or {}).get("paused")}}

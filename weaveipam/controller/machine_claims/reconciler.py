@@ -463,6 +463,8 @@ class ClaimReconciler:
         others = {*(metadata.get("finalizers") or ())} - {our_finalizer, *_KUBERNETES_FINALIZERS}
         if others:
             return DONE  # the machine may still run
+        if cluster := self._outliving_cluster(claim, pool):
+            return Result(wait_for=[cluster_topic(*cluster)])
         if not pool.is_deleted and pool.settings.grace_s and self._addresses.of(key_of(claim)):
             deleted_at = datetime.fromisoformat(metadata["deletionTimestamp"])
             left_s = pool.settings.grace_s - (self._clock.wall() - deleted_at).total_seconds()
@@ -472,6 +474,21 @@ class ClaimReconciler:
             with suppress(NotFoundError):
                 await self._claims.write_finalizer(claim, our_finalizer, present=False)
         return DONE
+
+    def _outliving_cluster(self, claim: Object, pool: ClaimPool) -> Key | None:
+        """
+        Returns the Cluster whose machines may still run, although their namespace's deletion hit this claim.
+
+        A Cluster that is deleted in the foreground waits for the claim, so the claim cannot wait for it.
+        """
+        namespace = claim["metadata"]["namespace"]
+        if "deletionTimestamp" not in self._namespaces.get(("", namespace), {}).get("metadata", ()):
+            return None
+        name = self._form.cluster_of(claim) or (pool.form.cluster_of(pool.item) if pool.item else "")
+        cluster = self._clusters.get((namespace, name))
+        if cluster is None or "foregroundDeletion" in cluster["metadata"]["finalizers"]:
+            return None
+        return (namespace, name) if self._addresses.of(key_of(claim)) else None
 
     async def _release_address(self, key: Key, pool: ClaimPool) -> bool:
         """

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+import time
 from collections.abc import Iterator
 from functools import partial
 
@@ -14,6 +15,7 @@ from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.installation import define
 from support import bgp
 from support.bgp import NAMESPACE, V4, V6
+from weaveipam.daemon.kubernetes.bgp.advertiser import PAUSE_S
 from weaveipam.kube import frr
 from weaveipam.kube.client import NODES, Object
 from weaveipam.kube.service_status import SERVICES, Announced
@@ -95,7 +97,7 @@ def test_copies_follow_the_cluster(cluster: AnnouncingCluster) -> None:
 
 
 def test_a_node_withdraws_and_reports_its_own_failures(cluster: AnnouncingCluster) -> None:
-    """A Node without a network withdraws its addresses, and a reload that FRR rejects is reported."""
+    """A Node without a network keeps its routes but starts none, and a rejected reload is reported."""
     node_states = bgp.minimal_crd(frr.NODE_STATES)
     node_states["spec"]["scope"] = "Cluster"
     cluster.administer(lambda client: define(client, bgp.minimal_crd(frr.CONFIGURATIONS), node_states))
@@ -108,6 +110,13 @@ def test_a_node_withdraws_and_reports_its_own_failures(cluster: AnnouncingCluste
         cluster.administer(lambda client: client.patch(NODES, "node-1", change, part="status"))
 
     set_unavailable("True")
+    time.sleep(2 * PAUSE_S)
+    wait_for_prefixes(cluster, BOTH, [])
+    own = f"{frr.NODE_KEY}=node-1"
+    (copy,) = cluster.administer(
+        lambda client: client.listing(frr.CONFIGURATIONS, NAMESPACE, labels=own)
+    ).items
+    cluster.administer(lambda client: client.delete(frr.CONFIGURATIONS, copy["metadata"]["name"], NAMESPACE))
     wait_for_prefixes(cluster, [], [])
     cluster.wait(lambda: outage(cluster, "node-2") == "NoFitNode", "the other node knows of the outage")
     set_unavailable("False")

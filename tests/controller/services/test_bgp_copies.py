@@ -109,6 +109,7 @@ async def test_a_stopped_daemons_copy_loses_what_its_node_cannot_serve(
             await admin.delete(SERVICES, "stays", "shop")
             await wait_for("drains", "forwards")
             status = {"conditions": [{"type": "NetworkUnavailable", "status": "True"}, *status["conditions"]]}
-            await admin.patch(NODES, "c", {"status": status}, part="status")
-            await wait_for()
+            await admin.patch(NODES, "c", {"status": status}, part="status")  # as while calico-node restarts
+            await admin.delete(SERVICES, "drains", "shop")
+            await wait_for("forwards")
             assert (await admin.get(frr.CONFIGURATIONS, "a", bgp.NAMESPACE))["spec"] == before

@@ -20,7 +20,6 @@ from weaveipam.kube import frr
 from weaveipam.kube.client import NODES, Client, ConflictError, Kind, NotFoundError, Object
 from weaveipam.kube.discovery import SERVICE_NAME, SLICES, node_of
 from weaveipam.kube.informer import Informer, Key, key_of
-from weaveipam.kube.node import is_network_unavailable
 from weaveipam.kube.objects import condition_of, difference, patch_unchanged, selectors_for
 from weaveipam.kube.service_status import announced_by, is_announced
 from weaveipam.kube.workqueue import DONE, Result
@@ -75,7 +74,6 @@ class UnattendedCopies:
             kept = {
                 address
                 for address in _addresses_in(item["spec"])
-                if not is_network_unavailable(nodes[name])
                 if any(_can_serve(name, service, endpoints) for service in users.get(address, ()))
             }
             remaining |= kept

@@ -127,7 +127,11 @@ class Advertiser:
         """Updates the copies and their health. Returns whether all writes have succeeded."""
         is_unavailable = self._is_network_unavailable()
         try:
-            seen = await copies.update(wanted._replace(addresses=frozenset()) if is_unavailable else wanted)
+            # A node that has never had a pod network must attract no traffic. The election ends old routes.
+            kept = (
+                wanted._replace(addresses=wanted.addresses & copies.addresses()) if is_unavailable else wanted
+            )
+            seen = await copies.update(kept)
         except (ApiError, ConfigError):
             return False
         seen = seen._replace(is_frr_down=self._is_frr_down(namespace), is_network_unavailable=is_unavailable)

@@ -61,6 +61,11 @@ class Copies:
         await self._templates.synced.wait()
         await self._own.synced.wait()
 
+    def addresses(self) -> set[str]:
+        """Returns the addresses that the copies list now."""
+        routers = (it for item in self._own.objects.values() for it in routers_of(item.get("spec") or {}))
+        return {prefix.partition("/")[0] for router in routers for prefix in router.get("prefixes") or ()}
+
     async def update(self, wanted: Advertising) -> Observation:
         """Creates, changes and deletes the copies. Raises ConflictError if one was changed meanwhile."""
         items = (self._templates.objects[key] for key in sorted(self._templates.objects))

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from ring.address import format_range
 from weaveipam.config.cluster_facts import TEMPLATE_LABEL
 from weaveipam.core.protocol.findings import BGP_STATUS_UNKNOWN, Problem
-from weaveipam.core.protocol.fitness import NOT_ADVERTISING, Fault
+from weaveipam.core.protocol.fitness import NETWORK_UNAVAILABLE, NOT_ADVERTISING, Fault
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.kubernetes.bgp.templates import Template, available_prefixes, uncovered
 from weaveipam.daemon.kubernetes.services.model import Advertising
@@ -32,6 +32,7 @@ only every two minutes.
 """
 ADDRESSES_MAX = 20
 """The most addresses that a fault lists, because it is gossiped."""
+_UNAVAILABLE = Fault(NETWORK_UNAVAILABLE, "has the condition NetworkUnavailable", "broken", mode="bgp")
 _STATES_UNKNOWN = (
     "the state of the BGP sessions is unknown, because the daemons cannot list BGPSessionStates. Upgrade "
     "FRR-K8s to 0.0.18 or later, which MetalLB 0.15 includes"
@@ -65,7 +66,7 @@ class Observation(NamedTuple):
     is_frr_down: bool = False
     """Whether the container of FRR is not ready. FRR-K8s then keeps the last state of each session."""
     is_network_unavailable: bool = False
-    """Whether the Node has the condition `NetworkUnavailable`, so that its copies list no address."""
+    """Whether the Node has the condition `NetworkUnavailable`, so that its copies gain no address."""
 
 
 class Health:
@@ -78,7 +79,7 @@ class Health:
         self._applied: set[str] | None = None
         """The addresses in the copies before `Observation.failure` began, or None if that is unknown."""
         self.findings: Sequence[Problem] = ()
-        self.faults: Sequence[Fault] = ()
+        self.faults: tuple[Fault, ...] = ()
         self.due_at = math.inf
         """When `update` may have a new result for the same arguments."""
 
@@ -102,8 +103,10 @@ class Health:
         advertised &= self._applied
         why = "has a BGP session that is down" if down else "has no FRRConfiguration for some BGP addresses"
         if seen.is_network_unavailable:
-            why = "has the condition NetworkUnavailable"
+            why = _UNAVAILABLE.why
         self.faults = tuple(_faults(wanted.addresses, advertised, why))
+        if seen.is_network_unavailable and wanted.pools:
+            self.faults += (_UNAVAILABLE,)
         self.findings = (
             *_setup_findings(wanted, seen),
             *(self._refusal_finding(*entry) for entry in refusals.items()),

@@ -49,6 +49,8 @@ CAUSES: Mapping[str, Cause] = {
         confirm_s=20,
     ),
     fitness.LINK_DEAD: Cause("Check the VLANs of the switch port, and any bond or bridge below {device}", 20),
+    # calico-node sets this condition during each of its restarts, while the node's pods keep working.
+    fitness.NETWORK_UNAVAILABLE: Cause("", confirm_s=45),
     fitness.NOT_WATCHING: Cause(
         "Run `weaveipam announcements` on that node to see the error. The daemon normally uses the cluster "
         "IP of the API server, so check kube-proxy or Cilium there",

@@ -8,12 +8,15 @@
 ARG BASE=debian:trixie-slim
 
 # The standard CNI plugins, for nodes that lack them. They are built from Debian's sources and linked
-# statically, because Debian's binaries need a recent C library on the node.
+# statically, because Debian's binaries need a recent C library on the node. The sources and the compiler come
+# from Debian 14, because the `portmap` of Debian 13 cannot use nftables on a host without iptables.
 FROM $BASE AS plugins
-RUN sed --in-place 's/^Types: deb$/Types: deb deb-src/' /etc/apt/sources.list.d/debian.sources \
+RUN sed --in-place --expression='s/^Types: deb$/Types: deb deb-src/' \
+      --expression='s/^Suites: trixie\( .*\)\?$/Suites: forky/' /etc/apt/sources.list.d/debian.sources \
  && apt-get update \
  && apt-get install --yes --no-install-recommends dpkg-dev golang-go \
-      golang-github-containernetworking-plugins-dev golang-github-mattn-go-shellwords-dev
+      golang-github-containernetworking-plugins-dev golang-github-mattn-go-shellwords-dev \
+      golang-github-networkplumbing-go-nft-dev golang-k8s-sigs-knftables-dev
 WORKDIR /go/src/github.com/containernetworking
 RUN apt-get source --only-source golang-github-containernetworking-plugins \
  && mv golang-github-containernetworking-plugins-*/ plugins \

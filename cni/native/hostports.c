@@ -124,6 +124,12 @@ int hostports_close(struct json network, const struct veth *veth, int keeps_note
         return EXIT_SUCCESS;
     find_path(path, network);
     int note = take_note(path);
+    const char *container = getenv("CNI_CONTAINERID");
+    if (note < 0 && container != NULL) {
+        /* The ADD may have failed because `portmap` cannot work on this host.  The pod must be able to go. */
+        portmap_delete_other(container, network, veth->ips);
+        return EXIT_SUCCESS;
+    }
     int status = portmap(DEL, network, veth->ips);
     release_note(note, path, status == EXIT_SUCCESS || !keeps_note);
     return status;

@@ -605,6 +605,34 @@ def test_host_ports_return_after_a_firewall_reload(node: Node, keys: dict[str, A
     assert not node.remains()
 
 
+def test_a_pod_can_go_if_portmap_cannot_work(node: Node, tmp_path: Path) -> None:
+    """On a host without iptables, an old `portmap` fails every call. The pod must not block a drain."""
+    (tmp_path / "portmap").write_text('#!/bin/sh\necho \'{"code": 999, "msg": "no iptables"}\'\nexit 1\n')
+    (tmp_path / "portmap").chmod(0o755)
+    node.paths, pod = (tmp_path, *node.paths), node.pod()
+
+    with pytest.raises(PluginError, match="no iptables"):
+        node.call("ADD", pod, runtimeConfig=PORTS)
+    node.call("DEL", pod, runtimeConfig=PORTS)
+    assert not node.remains()
+
+
+@pytest.mark.skipif(not shutil.which("nft"), reason="nft is missing: apt-get install nftables")
+def test_ports_in_nftables_are_not_restored_in_iptables(node: Node) -> None:
+    """The nftables backend of `portmap` marks a pod's rules with the container's ID as their comment."""
+    pod = node.pod()
+    node.call("ADD", pod, runtimeConfig=PORTS, ipam={"family": "4"})
+    rule = f'add rule ip cni_hostport hostports counter comment "{pod.container_id}"'
+    run(
+        node.namespace,
+        f"nft 'flush ruleset; add table ip cni_hostport; add chain ip cni_hostport hostports; {rule}'",
+    )
+
+    restore_host_ports(node)
+
+    assert not targets(node)
+
+
 def test_only_running_pods_get_their_host_ports_back(node: Node) -> None:
     """Nothing is restored during a CNI call for the pod, and restored rules go when the pod vanishes."""
     pod = node.pod()

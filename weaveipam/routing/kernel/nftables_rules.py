@@ -15,7 +15,7 @@ from functools import cache, partial
 
 from weaveipam.routing.kernel import nft_schema, rules
 from weaveipam.routing.kernel.iptables_rules import state_match, target_verdict
-from weaveipam.routing.kernel.netlink import FAMILIES, integer
+from weaveipam.routing.kernel.netlink import FAMILIES, integer, string
 from weaveipam.routing.kernel.nft_netlink import RULES, SET_ELEMENTS, SETS, Connection, read_elements
 from weaveipam.routing.kernel.nft_schema import Object, expressions_of
 from weaveipam.routing.kernel.rules import Field, Match, Rule, Verdict
@@ -109,6 +109,16 @@ def _verdict(values: Object) -> Verdict | None:
     return Verdict(_ACTIONS[verdict["code"]], verdict["chain"]) if verdict["code"] in _ACTIONS else None
 
 
+def _comment_in(userdata: bytes) -> str:
+    """Returns the comment in a rule's user data, whose entries have one byte each for type and length."""
+    while len(userdata) > 1:
+        kind, end = userdata[0], 2 + userdata[1]
+        if kind == 0:  # NFTNL_UDATA_RULE_COMMENT
+            return string(userdata[2:end])
+        userdata = userdata[end:]
+    return ""
+
+
 class _Decoder:
     """Decodes one rule, whose expressions load fields into registers, and compare those."""
 
@@ -119,7 +129,7 @@ class _Decoder:
         """The loaded fields, by their position in units of 4 bytes."""
 
     def decode(self, rule: Object) -> Rule:
-        self._rule.comment = rule["userdata"]
+        self._rule.comment = _comment_in(rule["userdata"])
         for name, values in expressions_of(rule):
             if name == "immediate" and values["dreg"] == nft_schema.REG_VERDICT:
                 self._rule.verdict = _verdict(values)

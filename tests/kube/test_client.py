@@ -11,6 +11,8 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 import uvloop
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 
 from simulations.testbeds.apiserver import ApiServer
 from support.broken_server import broken_server
@@ -142,6 +144,41 @@ async def test_a_silent_server_is_given_up() -> None:
         async with Client(Access(f"http://127.0.0.1:{port}"), timeout_s=0.2) as client:
             with pytest.raises(ApiUnreachableError, match=f"{port}/api/v1/nodes: no response within 0.2 s"):
                 await client.listing(NODES)
+
+
+@pytest.mark.parametrize(("status", "is_repeated"), [(429, False), (504, True)])
+async def test_a_lagging_cache_fails_the_first_page(status: int, is_repeated: bool) -> None:
+    """A busy server is not asked for everything at once. Otherwise the list is repeated without pages."""
+
+    async def respond(request: web.BaseRequest) -> web.Response:
+        if "limit" in request.query:
+            return web.json_response({"message": "Too large resource version: 9, current: 8"}, status=status)
+        return web.json_response({"metadata": {"resourceVersion": "9"}})
+
+    async with (
+        RawTestServer(respond, host="127.0.0.1") as server,
+        Client(Access(f"http://127.0.0.1:{server.port}")) as client,
+    ):
+        if is_repeated:
+            assert "9" == (await client.listing(NODES)).version
+        else:
+            with pytest.raises(ApiError, match="429"):
+                await client.listing(NODES)
+
+
+async def test_open_requests_block_no_others() -> None:
+    """More requests than aiohttp's default limit can be open at the same time, as watches are."""
+    everyone = asyncio.Barrier(120)
+
+    async def respond(_: web.BaseRequest) -> web.Response:
+        await everyone.wait()
+        return web.json_response({})
+
+    async with (
+        RawTestServer(respond, host="127.0.0.1") as server,
+        Client(Access(f"http://127.0.0.1:{server.port}")) as client,
+    ):
+        assert [{}] * 120 == await asyncio.gather(*(client.get(NODES, "a") for _ in range(120)))
 
 
 async def test_a_broken_connection_is_an_unreachable_server() -> None:

@@ -115,7 +115,7 @@ class _Connector(aiohttp.TCPConnector):
     """
 
     def __init__(self) -> None:
-        super().__init__()
+        super().__init__(limit=0)  # each watch keeps a connection, so a limit would block all requests
         self._transports: set[asyncio.Transport] = set()  # uvloop's do not support weak references
 
     async def connect(self, *arguments: Any, **more: Any) -> Connection:
@@ -226,7 +226,8 @@ class Client:
                 if "limit" not in query:
                     raise
                 # The version of the earlier pages has expired, so start over without pagination.
-                del query["continue"], query["limit"]
+                del query["limit"]
+                query.pop("continue", None)
                 items = []
                 continue
             items += map(keep, page.get("items") or ())
@@ -460,6 +461,7 @@ def error_from_status(description: str, status: int, reason: str, message: str) 
     """
     # Status 409 is used both for a modified object and for a name that is taken.
     kind = ExistsError if reason == "AlreadyExists" else _BY_STATUS.get(status, ApiError)
-    if "Too large resource version" in message:  # the server's cache lags, or it was restored from a backup
+    # The server's cache lags, or it was restored from a backup. With status 429, it is only busy.
+    if "Too large resource version" in message and status != HTTPStatus.TOO_MANY_REQUESTS:
         kind = GoneError
     return kind(f"{description} was refused ({status}): {message or reason or 'no reason was given'}")

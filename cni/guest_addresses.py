@@ -12,7 +12,8 @@ has a held allocation releases it once the API server shows no later pod of the 
 that has simply stopped, and for the target of a failed migration, that happens immediately.
 
 Nothing is recorded during an ADD, so VMs start without a quorum, and no DEL waits for the API server. Sticky
-addresses and IPAMClaims need none of this, because all pods of their VM have the same addresses.
+addresses and IPAMClaims need none of this, because all pods of their VM have the same addresses. Secondary
+interfaces are sticky by default, unless their VM has started without a quorum.
 """
 
 from __future__ import annotations

@@ -58,7 +58,7 @@ from cni.netconf import (
     read_valid_attachments,
     version_of,
 )
-from cni.pod_events import PodEvents, lost_address_event, unused_annotation_event
+from cni.pod_events import PodEvents, lost_address_event, temporary_address_event, unused_annotation_event
 from cni.resolvconf import read_resolv_conf
 from cni.routed import (
     await_routes,
@@ -76,7 +76,7 @@ from cni.unread_pods import pod_from_runtime, require_enough_facts, split_annota
 from cni.virtual_machines import machine_of, vm_name_of
 from cni.whereabouts import apply_defaults
 from ring.address import format_address
-from weaveipam.core.protocol.keys import claim_name
+from weaveipam.core.protocol.keys import claim_name, idle_name_key, machine_in
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import (
     Allocate,
@@ -90,6 +90,7 @@ from weaveipam.core.protocol.requests.allocation import (
     Released,
     Subject,
 )
+from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress
 from weaveipam.core.protocol.requests.pools import GetNetworks, GetPools, Networks, PoolList
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, STATEFUL_POD_LABEL, Allocation, Pool
@@ -102,6 +103,9 @@ WAIT_S = 8.0
 
 CLAIM_S = 2.0
 """The part of `WAIT_S` for reading an IPAMClaim, and again for restoring its addresses."""
+
+OPTIONAL_NAME_S = 2.0
+"""The part of `WAIT_S` for finding a virtual machine's addresses while there is no quorum."""
 
 NEW_POOL_S = 2.0
 """Seconds to wait for a pool that an annotation refers to, but that this daemon does not know yet."""
@@ -123,6 +127,11 @@ class PodInfo(NamedTuple):
     """The IPAMClaim of the interface."""
     found: Pod | None = None
 
+    @property
+    def name(self) -> str:
+        """The pod as `NAMESPACE/NAME`, or empty for a container that is no pod."""
+        return f"{self.subject.namespace}/{self.subject.name}" if self.subject.name else ""
+
 
 class Sticky(NamedTuple):
     """How an interface keeps its addresses when its pod is recreated."""
@@ -135,6 +144,8 @@ class Sticky(NamedTuple):
     """Additional labels for the allocation."""
     exchange: bool = True
     """Whether the name's addresses are known to be this interface's, so that others may replace them."""
+    is_optional: bool = False
+    """Whether nobody has asked for the name, so that the pod starts without it if there is no quorum."""
 
 
 class Plugin:
@@ -268,13 +279,34 @@ class Plugin:
             raise CniError(Code.TRY_LATER, f"the daemon has just learned of network {chosen}", "try again")
 
     async def _allocate(self, environment: Environment, add_request: AddRequest, pod: PodInfo) -> Allocation:
-        """Allocates addresses for the pod. If the pod cannot use one of them, releases them all and fails."""
-        key = add_request.network.key(environment.container_id, environment.ifname)
-        name = f"{pod.subject.namespace}/{pod.subject.name}" if pod.subject.name else ""
+        """Allocates addresses for the pod, under a sticky name if it has one."""
         loop = asyncio.get_running_loop()
         started_at = loop.time()
-        sticky = await self._choose_sticky(environment, add_request, pod, name)
-        search_s = round(loop.time() - started_at, 1) if sticky.name else 0.0
+        sticky = await self._choose_sticky(environment, add_request, pod, pod.name)
+        if sticky.name:
+            pod = pod._replace(elapsed_s=pod.elapsed_s + round(loop.time() - started_at, 1))
+        if not (sticky.is_optional and await self._lacks_quorum()):
+            return await self._allocate_as(sticky, environment, add_request, pod)
+        try:  # an existing name needs only the daemon that holds it
+            hurried = pod._replace(elapsed_s=WAIT_S - OPTIONAL_NAME_S)
+            return await self._allocate_as(sticky, environment, add_request, hurried)
+        except CniError as error:
+            if error.code is not Code.TRY_LATER:
+                raise
+        await self._release(add_request.network.key(environment.container_id, environment.ifname))
+        self._warn_pod(pod, temporary_address_event(environment.ifname))
+        pod = pod._replace(elapsed_s=pod.elapsed_s + OPTIONAL_NAME_S)
+        return await self._allocate_as(Sticky(), environment, add_request, pod)
+
+    async def _lacks_quorum(self) -> bool:
+        progress = await self._ask(GetDecisionProgress())
+        return isinstance(progress, DecisionProgress) and bool(progress.quorum and progress.quorum.is_lost)
+
+    async def _allocate_as(
+        self, sticky: Sticky, environment: Environment, add_request: AddRequest, pod: PodInfo
+    ) -> Allocation:
+        """Allocates addresses. If the pod cannot use one of them, releases them all and fails."""
+        key = add_request.network.key(environment.container_id, environment.ifname)
         # The last known routes may be outdated, so they only steer the choice of pools. Only the current
         # routes can reject an address.
         current_routes = read_routes(add_request.network)
@@ -284,8 +316,8 @@ class Plugin:
             add_request.address_space,
             wants=add_request.wants,
             labels=environment.args.labels + sticky.labels,
-            wait_s=WAIT_S - pod.elapsed_s - search_s,
-            name=name,
+            wait_s=WAIT_S - pod.elapsed_s,
+            name=pod.name,
             sticky=bool(sticky.name),
             sticky_name=sticky.name,
             shared=sticky.shared,
@@ -325,10 +357,15 @@ class Plugin:
     ) -> Allocated:
         """Sends a request, and repeats it if the daemon has chosen the address of a router or a node."""
         response = expect(Allocated, await self._ask(request), is_static=is_static)
+        is_known_name = request.exchange
         while corrected := await self._known.correct(add_request, request, response.allocation):
             await self._release(request.key)
-            request, lost = corrected, response.lost
-            response = replace(expect(Allocated, await self._ask(request), is_static=is_static), lost=lost)
+            answer = await self._ask(request := corrected)
+            if isinstance(answer, Refusal) and request.sticky:  # the name must not keep that address
+                await self._ask(Release(key=idle_name_key(request.sticky_name), network=request.network))
+            response = expect(Allocated, answer, is_static=is_static)
+            if not is_known_name:
+                response = replace(response, lost=())
         return response
 
     async def _check_purpose(
@@ -456,11 +493,18 @@ class Plugin:
             is_sticky = bool(pod_name) and add_request.ipam.is_sticky_pod(pod_name)
         else:
             is_sticky = is_tied or annotation.values == ("true",)
+        machine = machine_of(pod_name, vm_name_of(pod.found))
+        is_guest_interface = environment.ifname != PRIMARY_INTERFACE and machine_in(machine) == (
+            pod.subject.namespace,
+            vm_name_of(pod.found),
+        )
+        if not is_sticky and annotation is None and is_guest_interface:
+            owner = ((STATEFUL_POD_LABEL, machine),)  # the controller releases the name with the VM
+            return Sticky(f"{machine}/{environment.ifname}", shared=True, labels=owner, is_optional=True)
         if not is_sticky:
             return Sticky()
         # The label lets the controller release the addresses when the StatefulSet no longer has the pod.
         labels = ((STATEFUL_POD_LABEL, pod_name),) if is_tied else ()
-        machine = machine_of(pod_name, vm_name_of(pod.found))
         if machine:  # a VM's pod gets a new name on every restart and migration, so use the VM's name
             return Sticky(f"{machine}/{environment.ifname}", shared=not is_tied, labels=labels)
         name, exists = await NameSearch(self._ask, environment, add_request, pod_name).run()

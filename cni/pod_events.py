@@ -32,6 +32,15 @@ def unused_annotation_event(key: str) -> Event:
     )
 
 
+def temporary_address_event(ifname: str) -> Event:
+    """Returns the warning for a virtual machine that has started without the addresses that it keeps."""
+    return Event(
+        "TemporaryAddress",
+        f"{ifname} has addresses that last only until the virtual machine stops, because the daemons have no "
+        "quorum. To get its permanent addresses, restart it when `weaveipam check` reports no problem",
+    )
+
+
 def lost_address_event(ifname: str, response: Allocated) -> Event:
     """Returns the warning for an interface whose sticky name previously had other addresses."""
     old_addresses, new_addresses = (

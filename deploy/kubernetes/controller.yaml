@@ -43,13 +43,15 @@ rules:
   - apiGroups: [weaveipam.io]
     resources: [weavepools/status, weavereservations/status]
     verbs: [patch]
-  # To keep the pools when weaveipam is uninstalled, and to detect the IPAMClaim CRD.
+  # To keep the pools when weaveipam is uninstalled, and to detect IPAMClaims and KubeVirt.
   - apiGroups: [apiextensions.k8s.io]
     resources: [customresourcedefinitions]
     resourceNames:
       - weavepools.weaveipam.io
       - weavereservations.weaveipam.io
       - ipamclaims.k8s.cni.cncf.io
+      - virtualmachines.kubevirt.io
+      - virtualmachineinstances.kubevirt.io
     verbs: [get]
   # To release the addresses of deleted IPAMClaims.
   - apiGroups: [k8s.cni.cncf.io]
@@ -58,6 +60,10 @@ rules:
   # To release sticky addresses when their StatefulSet is deleted or scaled down.
   - apiGroups: [apps]
     resources: [statefulsets]
+    verbs: [get, list, watch]
+  # To release the addresses of deleted virtual machines.
+  - apiGroups: [kubevirt.io]
+    resources: [virtualmachines, virtualmachineinstances]
     verbs: [get, list, watch]
   # To find NetworkPolicies that are not enforced.
   - apiGroups: [networking.k8s.io]
@@ -80,6 +86,8 @@ rules:
       - ipaddressclaims.ipam.cluster.x-k8s.io
       - ipclaims.ipam.metal3.io
       - networkinstances.ipam.resource.nephio.org
+      - virtualmachines.kubevirt.io
+      - virtualmachineinstances.kubevirt.io
     verbs: [list, watch]
   # To notice when the admission webhook is installed.
   - apiGroups: [admissionregistration.k8s.io]

@@ -20,12 +20,16 @@ from simulations.testbeds.hosts.pod_cluster import PodCluster
 from simulations.testbeds.installation import install
 from simulations.testbeds.waiting import wait_until
 from support.kubelet import Kubelet
+from weaveipam.core.protocol.values import STATEFUL_POD_LABEL
 from weaveipam.kube.client import EVENTS, PODS, Object
 
 pytestmark = [pytest.mark.slow, pytest.mark.root]
 
 BLUE = "pod16477688c0e"
 """The interface of the network that a virtual machine calls `blue`."""
+STICKY = "blue.weaveipam.io/sticky"
+DEFAULT = {STICKY: ""}
+"""The annotations of a machine that has made no choice."""
 LONG = "database-of-the-accounting-department-in-the-north"
 
 
@@ -52,12 +56,12 @@ class Launcher:
 
 
 class Instance:
-    """A virtual machine from its start to its stop."""
+    """A virtual machine from its start to its stop. It is not sticky, unless `annotations` say otherwise."""
 
     def __init__(self, name: str, annotations: dict[str, str] | None = None) -> None:
         networks = json.dumps([{"name": "vlan7", "namespace": "default", "interface": BLUE}])
         self._annotations = {"kubevirt.io/domain": name, "k8s.v1.cni.cncf.io/networks": networks}
-        self._annotations |= annotations or {}
+        self._annotations |= {STICKY: "false", **(annotations or {})}
         self._labels = {"kubevirt.io": "virt-launcher", "kubevirt.io/created-by": str(uuid.uuid4())}
         self._prefix = f"virt-launcher-{name}-"
 
@@ -207,6 +211,52 @@ def test_a_guest_outlives_a_reboot_of_its_first_node(nodes: tuple[Kubelet, Kubel
 
     target.end()
     wait(one, lambda: not allocated(one))
+
+
+def test_a_machine_keeps_its_secondary_addresses_by_default(nodes: tuple[Kubelet, Kubelet]) -> None:
+    """Migrations and restarts use up no address, and the name says which machine it ends with."""
+    one, two = nodes
+    machine = Instance(LONG, DEFAULT)
+    source, target = machine.launch(one), machine.launch(two)
+    source.end()
+    target.end()
+
+    (idle,) = (
+        it
+        for node in nodes
+        for it in node.daemon.ask("GET", "/v1/allocations")
+        if it["key"].startswith("name/")
+    )
+    assert f"default/virt-launcher-{LONG}-*" == idle["labels"][STATEFUL_POD_LABEL]
+    assert source.address == target.address == Instance(LONG, DEFAULT).launch(one).address
+
+
+def test_a_machine_starts_without_a_quorum(own_api_server: ApiServer, tmp_path: Path) -> None:
+    """A new machine gets temporary addresses and a warning. A known one gets its own, if their node is up."""
+    with PodCluster(tmp_path, own_api_server.kubeconfig, 3) as cluster:
+        one, *others = (Kubelet(cluster, name) for name in cluster.daemons)
+        cluster.administer(lambda client: install(client, {"node-1": cluster.addresses["node-1"]}))
+        for node in others:
+            node.daemon.plan = replace(node.daemon.plan, join=(one.daemon.plan.place.advertise,))
+        for node in (one, *others):
+            node.daemon.start()
+            node.daemon.wait_ready()
+        wait(one, lambda: len(one.daemon.ask("GET", "/v1/decisions")["electors"]) == 3)
+        known = Instance("known", DEFAULT).launch(one)
+        known.end()
+        for node in others:
+            node.daemon.kill()
+        wait(one, lambda: one.daemon.ask("GET", "/v1/status")["members_alive"] == 1)
+
+        new = Instance("new", DEFAULT).launch(one)
+
+        assert known.address == Instance("known", DEFAULT).launch(one).address
+
+        def warned() -> list[str]:
+            events = cluster.administer(lambda api: api.listing(EVENTS, "default")).items
+            return [it["involvedObject"]["name"] for it in events if it["reason"] == "TemporaryAddress"]
+
+        assert [new.name] == wait_until(warned)
 
 
 def test_annotations_name_the_network(nodes: tuple[Kubelet, Kubelet]) -> None:

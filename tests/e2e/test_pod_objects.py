@@ -259,7 +259,9 @@ def claim(claims: Claims) -> None:
     first = [{"name": "default", "ipam-claim-reference": "vm2.pod"}]
     primary = {"v1.multus-cni.io/default-network": json.dumps(first)}
     claims.create("vm1.blue")
-    before = source.create("virt-launcher-vm1-bbbbb", annotations=secondary)
+    before = source.create(
+        "virt-launcher-vm1-bbbbb", annotations={**secondary, "red.weaveipam.io/sticky": "false"}
+    )
     address = source.call("ADD", "virt-launcher-vm1-bbbbb", before, BLUE)
     assert address != source.call("ADD", "virt-launcher-vm1-bbbbb", before, RED), "it has no claim"
     claims.wait_status("vm1.blue", address, "virt-launcher-vm1-bbbbb")

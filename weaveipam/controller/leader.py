@@ -2,7 +2,14 @@
 
 from __future__ import annotations
 
-from weaveipam.controller import daemon_check, ipam_claims, network_policies, stateful_sets, unserved
+from weaveipam.controller import (
+    daemon_check,
+    ipam_claims,
+    network_policies,
+    stateful_sets,
+    unserved,
+    virtual_machines,
+)
 from weaveipam.controller.machine_claims import controller as machine_claims
 from weaveipam.controller.manager import Manager
 from weaveipam.controller.network_instances import controller as network_instances
@@ -30,6 +37,7 @@ def register(manager: Manager, settings: Settings) -> None:
         pools.register(manager, pod_network=settings.pod_network)
         ipam_claims.register(manager)
         stateful_sets.register(manager)
+        virtual_machines.register(manager)
         services.register(manager)
         if settings.pod_network:
             network_condition.register(manager)

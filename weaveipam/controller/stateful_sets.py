@@ -13,15 +13,13 @@ import re
 from contextlib import suppress
 from typing import NamedTuple
 
-from weaveipam.client.errors import IncompleteError
 from weaveipam.client.names import list_named_everywhere
 from weaveipam.client.results import Allocation
 from weaveipam.controller.manager import Controller, Manager
-from weaveipam.controller.pool_cache import ranges_of
+from weaveipam.controller.sticky_names import release_idle_name
 from weaveipam.core.protocol.keys import IDLE_NAME_PREFIX
 from weaveipam.core.protocol.values import STATEFUL_POD_LABEL
 from weaveipam.kube.client import Kind, NotFoundError, Object
-from weaveipam.kube.events import Event
 from weaveipam.kube.informer import Key, Source
 from weaveipam.kube.objects import only_identity
 from weaveipam.kube.workqueue import Result
@@ -91,14 +89,8 @@ async def _release(manager: Manager, allocation: Allocation, pod: _StatefulPod) 
     with suppress(NotFoundError):  # ask the API server, because the watch may lag
         if pod.is_part_of(_strip_stateful_set(await manager.client.get(STATEFUL_SETS, name, namespace))):
             return True
-    try:
-        released = await manager.daemon.release(allocation)
-    except IncompleteError:
-        return False
-    if released is not None:
-        message = f"it has no pod {name}-{pod.ordinal} any more, and others can get {ranges_of(released)}"
-        manager.log.event(Event("Released", message, is_warning=False), f"StatefulSet {namespace}/{name}")
-    return released is not None  # None means that the name has just moved to another daemon
+    why = f"it has no pod {name}-{pod.ordinal} any more"
+    return await release_idle_name(manager, allocation, f"StatefulSet {namespace}/{name}", why)
 
 
 def _pod_of(allocation: Allocation) -> _StatefulPod | None:

@@ -231,3 +231,14 @@ OWN_PREFIXES = (
     "until/",
 )
 """The prefixes of the keys and names that weaveipam's own processes use."""
+
+
+def machine_in(pattern: str) -> tuple[str, str] | None:
+    """
+    Returns the namespace and name of the KubeVirt machine whose pods match a pattern, or None.
+
+    >>> machine_in("shop/virt-launcher-db-*")
+    ('shop', 'db')
+    """
+    namespace, separator, rest = pattern.partition("/virt-launcher-")
+    return (namespace, rest.removesuffix("-*")) if separator and rest.endswith("-*") else None

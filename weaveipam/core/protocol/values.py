@@ -504,7 +504,8 @@ STATEFUL_POD_LABEL = "weaveipam.io/stateful-pod"
 """
 The only allocation label that survives a release.
 
-Its value is `NAMESPACE/POD`. It marks a sticky name whose lifetime is tied to that pod's StatefulSet.
+Its value is `NAMESPACE/POD`. It marks a sticky name whose lifetime is tied to that pod's StatefulSet, or to
+its virtual machine, if POD is a pattern for `keys.machine_in`.
 """
 GUEST_LABEL = "weaveipam.io/held-for-vm"
 """

@@ -20,7 +20,7 @@ from cni.routed import needs_routes
 from ring.address import Family, Range, format_address, parse_address, subtract
 from weaveipam.core.protocol.node_profile import NodeProfile, decode_profile
 from weaveipam.core.protocol.requests import Ask
-from weaveipam.core.protocol.requests.allocation import Allocate, Want
+from weaveipam.core.protocol.requests.allocation import Allocate, Release, Want
 from weaveipam.core.protocol.requests.status import GetMembers, MemberList
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Allocation, MemberState
 from weaveipam.daemon.transport.host_addresses import is_local_address
@@ -55,6 +55,7 @@ class KnownAddresses:
             return None
         wants = tuple(_without(want, allocation, known) for want in _explicit_wants(request, allocation))
         if wants == request.wants:  # the ranges have no other address
+            await self._ask(Release(key=request.key, network=request.network))
             raise CniError(
                 Code.EXHAUSTED, "each address of the range belongs to a router or a node", "widen the range"
             )

@@ -273,6 +273,8 @@ def _run_swarm(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedSta
             pools = tuple(map(policies.reserve_ipv6, pools))
         if Random(f"{seed}/restricted").random() < policies.RESTRICTED_CHANCE:
             pools = tuple(map(policies.make_restricted, pools))
+        if Random(f"{seed}/not for pods").random() < policies.NOT_FOR_PODS_CHANCE:
+            pools = (pools[0], *(replace(pool, pods=False) for pool in pools[1:]))
         if Random(f"{seed}/derived").random() < policies.DERIVED_CHANCE:
             pools = (pools[0], *map(policies.make_derived, pools[1:]))
         node_labels = policies.random_node_labels(policy_rng)

@@ -18,6 +18,7 @@ from cni.ranges import read_range_sets
 from ring.address import Family, Range, parse_address
 from weaveipam.core.protocol.requests import Request, Response
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release, Released
+from weaveipam.core.protocol.requests.status import GetMembers, MemberList
 from weaveipam.core.protocol.values import Allocation, Assigned
 
 MakeCall = Callable[..., Call]
@@ -77,6 +78,8 @@ class FirstFit:
         """Answers the requests of an ADD."""
         if isinstance(request, Release):
             return Released(())
+        if isinstance(request, GetMembers):
+            return MemberList(())
         assert isinstance(request, Allocate)
         assigned: list[Assigned] = []
         for want in request.wants:

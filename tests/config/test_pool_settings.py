@@ -45,6 +45,8 @@ def generate(root: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
 def test_a_setting_is_printed_as_it_was_read(setting: Setting) -> None:
     """Each setting is printed as it was read, so every row of the settings table has a place in `Pool`."""
     value = setting.choices[-1] if setting.choices else EXAMPLES[setting.type]
+    if setting.default is True:
+        value = False
     needed = {"services": "local"} if setting.key.startswith(("service_", "announcer_", "fast_")) else {}
     pool = parse_pool({"name": "p", "ranges": ["10.0.0.0/24"], **needed, setting.key: value})
 

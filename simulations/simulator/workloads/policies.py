@@ -39,6 +39,8 @@ from weaveipam.core.protocol.values import (
 
 POLICIES_CHANCE = 1 / 3
 """The probability that the pools of a run have policies."""
+NOT_FOR_PODS_CHANCE = 1 / 4
+"""The probability, in a run with policies, that all pools but the first serve pods only on request."""
 RESTRICTED_CHANCE = 1 / 3
 """The probability, in a run with policies, that selectors also apply to pods that request a pool by name."""
 DERIVED_CHANCE = 1 / 2

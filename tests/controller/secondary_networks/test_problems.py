@@ -28,7 +28,7 @@ from weaveipam.core.protocol.requests import Request
 from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, Client
 from weaveipam.kube.events import Event
-from weaveipam.kube.nad_problems import NAME, POOL_PENDING, decode_problems
+from weaveipam.kube.nad_problems import EARLIER, NAME, POOL_PENDING, decode_problems
 
 pytestmark = pytest.mark.slow
 
@@ -84,7 +84,7 @@ class Site:
     async def enable(self) -> None:
         """Applies the component, and waits until its RBAC permissions take effect."""
         await apply(self.admin, DEPLOY / "secondary-networks" / "controller-rbac.yaml")
-        await async_wait_until(lambda: self.publisher.publish([]))
+        await async_wait_until(lambda: self.publisher.publish([], ()))
 
 
 @pytest.fixture
@@ -108,7 +108,7 @@ async def site(own_api_server: Any, tmp_path: Path) -> AsyncIterator[Site]:
 async def test_the_error_of_a_pod_follows_the_state_of_its_nad(site: Site) -> None:
     """The advice is to enable the controller, to wait, or to fix the NAD; the CNI codes stay the same."""
     host, red = Host(NadStatus(site.daemon, cache_s=0)), {**LAN, "network": "red"}
-    assert not await site.publisher.publish([]), "RBAC permissions are missing"
+    assert not await site.publisher.publish([], ()), "RBAC permissions are missing"
     assert "secondaryNetworks.enabled=true" in await host.add(LAN)
     assert "[192.168.2.10-192.168.2.29], manual: true, gateway: none, network: red}" in await host.add(red)
 
@@ -127,7 +127,7 @@ async def test_the_error_of_a_pod_follows_the_state_of_its_nad(site: Site) -> No
 
     problems = [(nad, block(LAN), CONFLICT) for nad in ("db/lan", "web/lan")]
     problems += [("db/static", block({}), Event("NoPool", "create it")), ("db/small", block(SMALL), CONFLICT)]
-    await site.publisher.publish(problems)
+    await site.publisher.publish(problems, ())
     assert await host.add(LAN) == (
         "7: no pool contains 192.168.2.10-192.168.2.29; "
         "NetworkAttachmentDefinition web/lan: PoolConflict: the range overlaps pool lb"
@@ -135,7 +135,7 @@ async def test_the_error_of_a_pod_follows_the_state_of_its_nad(site: Site) -> No
     assert "db/static: NoPool: create it" in await host.add({}, "192.168.2.11/24")
     assert "db/small: PoolConflict" in await host.add(SMALL)
     assert WAIT in await host.add(red)
-    await site.publisher.publish([("web/lan", block(LAN), Event(POOL_PENDING, "there is no quorum"))])
+    await site.publisher.publish([("web/lan", block(LAN), Event(POOL_PENDING, "there is no quorum"))], ())
     assert ("PoolPending" in await host.add(LAN), host.blame) == (True, Blame.CLUSTER)
 
     caching = Host(NadStatus(site.daemon, cache_s=600))
@@ -149,20 +149,34 @@ async def test_the_config_map_follows_the_problems(site: Site) -> None:
     """The ConfigMap changes only with the problems, is restored after a deletion, and has a size limit."""
     await site.enable()
     problems = [(f"web/lan-{number}", block(SMALL), Event("NoPool", "ü" * 2000)) for number in range(500)]
-    assert await site.publisher.publish(problems)
+    assert await site.publisher.publish(problems, ())
     stored = await site.admin.get(CONFIG_MAPS, NAME, NAMESPACE)
     published = decode_problems(stored)
     assert published is not None
     assert 0 < published.omitted == 500 - len(published.problems)
     assert NEUTRAL in await Host(NadStatus(site.daemon)).add(LAN), "its problem may have been omitted"
 
-    await site.publisher.publish(problems[::-1])
+    await site.publisher.publish(problems[::-1], ())
     assert stored == await site.admin.get(CONFIG_MAPS, NAME, NAMESPACE)
     await site.admin.delete(CONFIG_MAPS, NAME, NAMESPACE)
-    await site.publisher.publish(problems)
+    await site.publisher.publish(problems, ())
     assert stored["data"] == (await site.admin.get(CONFIG_MAPS, NAME, NAMESPACE))["data"]
-    await site.publisher.publish([])
-    assert ((), 0) == decode_problems(await site.admin.get(CONFIG_MAPS, NAME, NAMESPACE))
+    await site.publisher.publish([], ())
+    assert ((), 0, ()) == decode_problems(await site.admin.get(CONFIG_MAPS, NAME, NAMESPACE))
+
+
+async def test_only_networks_from_before_the_upgrade_may_use_pod_pools(site: Site) -> None:
+    """The first pass after an upgrade records them. In a new cluster, there are none."""
+
+    async def publish(*rangeless: str) -> str:
+        await site.publisher.publish([], rangeless)
+        return str((await site.admin.get(CONFIG_MAPS, NAME, NAMESPACE))["data"][EARLIER])
+
+    await site.enable()
+    await site.admin.delete(CONFIG_MAPS, NAME, NAMESPACE)
+    assert "" == await publish("old")
+    await site.admin.patch(CONFIG_MAPS, NAME, {"data": {EARLIER: None}}, NAMESPACE)  # as 0.12.0 leaves it
+    assert ["old", "old"] == [await publish("old"), await publish("old", "new")]
 
 
 async def test_only_rejected_calls_contact_a_silent_api_server() -> None:

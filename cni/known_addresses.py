@@ -9,6 +9,7 @@ and `weaveipam routes` reports the nodes in them.
 from __future__ import annotations
 
 import math
+import socket
 import time
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
@@ -17,16 +18,16 @@ from dataclasses import replace
 from cni.add_request import AddRequest
 from cni.codes import CniError, Code
 from cni.routed import needs_routes
-from ring.address import Family, Range, format_address, parse_address, subtract
+from ring.address import Family, Range, parse_address, subtract
 from weaveipam.core.protocol.node_profile import NodeProfile, decode_profile
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.allocation import Allocate, Release, Want
 from weaveipam.core.protocol.requests.status import GetMembers, MemberList
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Allocation, MemberState
-from weaveipam.daemon.transport.host_addresses import is_local_address
+from weaveipam.daemon.transport.host_addresses import reachable_addresses
 
 CACHE_S = 5.0
-"""Seconds for which the addresses of the members are cached."""
+"""Seconds for which the addresses of the nodes are cached."""
 
 _Address = tuple[Family, int]
 
@@ -50,7 +51,6 @@ class KnownAddresses:
         known = {parse_address(route.gw) for route in add.ipam.routes if route.gw}
         if request.network == DEFAULT_NETWORK:  # other networks may reuse the nodes' addresses
             known |= await self._node_addresses()
-            known |= {it for it in chosen if is_local_address(format_address(*it))}
         if chosen.isdisjoint(known):
             return None
         wants = tuple(_without(want, allocation, known) for want in _explicit_wants(request, allocation))
@@ -70,7 +70,8 @@ class KnownAddresses:
 
 
 def _addresses_of(listing: MemberList) -> set[_Address]:
-    addresses = set()
+    own_texts = (text for family in (socket.AF_INET, socket.AF_INET6) for text in reachable_addresses(family))
+    addresses = set(map(parse_address, own_texts))  # without `weaveipam routes`, no profile lists them
     for member in listing.members:
         if member.removed or member.state is MemberState.LEFT:
             continue

@@ -167,7 +167,9 @@ def hibernate(stage: Stage, before: str) -> str:
 def choose_addresses(stage: Stage, kubelet: Kubelet) -> None:
     """Labels and annotations choose the addresses of pods."""
     stage.run("node-1", "pool", "create", "data", "--range=10.40.0.0/24", "--pod-selector=app=db")
-    stage.run("node-1", "pool", "create", "zone-b", "--range=10.42.0.0/24", "--node-selector=zone=b")
+    stage.run(
+        "node-1", "pool", "create", "zone-b", "--range=10.42.0.0/24", "--node-selector=zone=b", "--pods"
+    )
     stage.run("node-1", "pool", "create", "named", "--range=10.41.0.0/24", "--manual")
     pods = {
         "db": ({"labels": {"app": "db"}}, "10.40.0."),

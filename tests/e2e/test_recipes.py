@@ -331,7 +331,7 @@ def test_grow_and_renumber_a_pool_for_services(user: User) -> None:
     """A Service keeps its address until it is told to move, and new Services avoid the old range."""
     grow, _, move = blocks(SERVICES_PAGE, "Grow or renumber a pool")
     user.apply(blocks(*FIRST_SERVICE)[0])
-    assert user.external_ip("web") == "192.0.2.200"
+    first = user.external_ip("web")  # other tests have used the lowest addresses
     user.run(grow)
     user.create_service("static", "weaveipam.io/addresses: 192.0.2.239")
     assert user.external_ip("static") == "192.0.2.239"
@@ -339,7 +339,7 @@ def test_grow_and_renumber_a_pool_for_services(user: User) -> None:
     user.run(grow.replace('"192.0.2.200-192.0.2.219", ', ""))
     user.wait_for_event("web", "AddressDraining")
     user.create_service("new")
-    assert (user.external_ip("new"), user.external_ip("web")) == ("192.0.2.230", "192.0.2.200")
+    assert (user.external_ip("new"), user.external_ip("web")) == ("192.0.2.230", first)
     user.run(move)
     wait_until(lambda: user.external_ip("web") == "192.0.2.231")
 

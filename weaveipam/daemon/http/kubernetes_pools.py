@@ -17,6 +17,8 @@ from weaveipam.kube.service_cidrs import ServiceCidr, describe_overlap, is_in_cl
 ReadCidrs: TypeAlias = Callable[[], Awaitable[Sequence[ServiceCidr]]]
 SERVICE_CIDRS: web.AppKey[ReadCidrs | None] = web.AppKey("service_cidrs")
 """The application key for the function that reads the ServiceCIDRs. Only a daemon on Kubernetes has it."""
+POD_SETTINGS = ("pod_selector", "namespace_selector", "pod_cidr", "masquerade")
+"""The settings that have a meaning only for pods, and so say that a new pool is for them."""
 READ_S = 2.0
 """Seconds to wait for the ServiceCIDRs. Pools can change without them, and an overlap is then reported."""
 
@@ -25,11 +27,12 @@ def with_purpose(request: web.Request, body: Mapping[str, Any], current: Pool | 
     """
     Returns a complete pool definition with `pods`, unless its author has stated that setting, even as null.
 
-    An existing pool keeps its purpose, and a new one on Kubernetes is not for pods.
+    An existing pool keeps its purpose, and a new one on Kubernetes is not for pods without `POD_SETTINGS`.
     """
     is_routable = (body.get("network") or DEFAULT_NETWORK) == DEFAULT_NETWORK and not body.get("services")
     is_on_kubernetes = request.app.get(SERVICE_CIDRS) is not None
-    is_for_pods = current.pods if current else not (is_on_kubernetes and is_routable)
+    is_evident = any(body.get(key) not in (None, "") for key in POD_SETTINGS)
+    is_for_pods = current.pods if current else is_evident or not (is_on_kubernetes and is_routable)
     return dict(body) if is_for_pods else {"pods": False, **body}
 
 

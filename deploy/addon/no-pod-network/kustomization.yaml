@@ -21,8 +21,8 @@ patches:
       - {op: remove, path: /rules/6}
   - target: {kind: ClusterRole, name: weaveipam-controller}
     patch: |
-      - {op: test, path: /rules/9/resources, value: [networkpolicies]}
-      - {op: remove, path: /rules/9}
+      - {op: test, path: /rules/10/resources, value: [networkpolicies]}
+      - {op: remove, path: /rules/10}
       - {op: test, path: /rules/1/resources, value: [nodes/status]}
       - {op: remove, path: /rules/1}
   - target: {kind: Role, name: weaveipam-controller}

@@ -33,7 +33,7 @@ def test_it_is_read_as_it_was_written() -> None:
     )
     node = node._replace(is_holding=True, probe_results=ProbeResults((ADDRESS,), (ADDRESS,), 2, (ADDRESS,)))
     node = node.with_local(held=frozenset({ADDRESS}), isolated=("eth0",), is_deaf=True, heard=(ADDRESS,))
-    node = node._replace(terms={str(ADDRESS): 2}, is_cordoned=True, avoids_cordoned=True, bond_ports=("m",))
+    node = node._replace(terms={str(ADDRESS): 2}, is_cordoned=True, bond_ports=("m",))
     document = json.loads(json.dumps(profile_to_document(node)))
     document["links"][0].append("later")
 
@@ -80,4 +80,4 @@ def test_thousands_of_broken_addresses_fit(first: str) -> None:
     fault = Fault("kind", "why", addresses=frozenset(texts))
     node = NodeProfile((UPLINK,), terms=dict.fromkeys(sorted(texts), 2), faults=(fault,))
 
-    assert node == decode_profile(encode_profile(node, CONTENT_BYTES_MAX, may_compress=True))
+    assert node == decode_profile(encode_profile(node, CONTENT_BYTES_MAX))

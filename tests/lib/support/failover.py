@@ -103,8 +103,6 @@ class Segment:
         self.filtered: set[str] = set()
         """Nodes whose packets from Service addresses are dropped, except those from the `allowed` ones."""
         self.allowed: set[Address] = set()
-        self.old: set[str] = set()
-        """Nodes that publish no verdict. If there are two, each ignores verdicts because of the other."""
         self._snapshots: dict[str, dict[str, AnnouncedService]] = {}
         self.cordoned: set[str] = set()
         self.off: set[str] = set()
@@ -400,13 +398,4 @@ class Segment:
         self.elections += 1
         if outcome.profile is not None:
             self.publications += 1
-            self.cluster.ask(
-                name, SetProfile(_as_old(outcome.profile) if name in self.old else outcome.profile)
-            )
-
-
-def _as_old(profile: bytes) -> bytes:
-    document = json.loads(profile)
-    return json.dumps(
-        {key: it for key, it in document.items() if key not in {"faults", "prerequisites"}}
-    ).encode()
+            self.cluster.ask(name, SetProfile(outcome.profile))

@@ -149,16 +149,12 @@ class NodeProfile(NamedTuple):
     """
     is_cordoned: bool = False
     """Whether the node may be shut down soon."""
-    avoids_cordoned: bool = False
-    """COMPAT(0.7.0, running): always true, because that release otherwise does not avoid cordoned nodes."""
-    has_kube_proxy: bool = False
-    """COMPAT(0.7.0, running): that release has this instead of kube-proxy among the `prerequisites`."""
     bond_ports: tuple[str, ...] = ()
     """The MAC addresses of bond ports that no link has. A `balance-alb` bond responds to ARP with them."""
     responds_in_process: bool = False
     """Whether `weaveipam routes` responds for `layer2` addresses, because the kernel cannot."""
     faults: tuple[Fault, ...] | None = None
-    """Why the node is unfit. COMPAT(0.7.0, running): None if the daemon's election ignores verdicts."""
+    """Why the node is unfit. None until the daemon has judged it, which differs from an empty verdict."""
     prerequisites: tuple[str, ...] = ()
     """The prerequisites for serving addresses that the node has now (see `fitness`)."""
 
@@ -183,7 +179,7 @@ def profile_to_document(profile: NodeProfile) -> dict[str, Any]:
         **{key: list(map(str, values[key])) for key in ("gateways", *_PROBED, *_HEARD)},
         "held": sorted(map(str, profile.local.held)),
         "links": list(map(_format_link, profile.links)),
-        # COMPAT(0.7.0, running): that release expects each MAC address to be wrapped in a list.
+        # COMPAT(0.12.0, running): that release reads a MAC address only if it is wrapped in a list.
         "conflicts": {str(address): [hardware] for address, hardware in profile.conflicts.items()},
         "failures": {str(address): why for address, why in profile.failures.items()},
         **{
@@ -208,7 +204,7 @@ def profile_from_document(document: Any) -> NodeProfile:
             links=tuple(_parse_link(*entry[: len(Link._fields)]) for entry in values["links"]),
             gateways=tuple(map(_parse_address, values["gateways"])),
             conflicts={
-                _parse_address(address): _require_type(str, entry[0])
+                _parse_address(address): _require_type(str, entry[0] if isinstance(entry, list) else entry)
                 for address, entry in values["conflicts"].items()
             },
             failures={
@@ -218,8 +214,6 @@ def profile_from_document(document: Any) -> NodeProfile:
             selectors=tuple(_require_type(int, number) for number in values["selectors"]),
             terms=_parse_terms(values["terms"]),
             is_cordoned=_require_type(bool, values["is_cordoned"]),
-            avoids_cordoned=_require_type(bool, values["avoids_cordoned"]),
-            has_kube_proxy=_require_type(bool, values["has_kube_proxy"]),
             responds_in_process=_require_type(bool, values["responds_in_process"]),
             bond_ports=tuple(_require_type(str, hardware) for hardware in values["bond_ports"]),
             faults=None if values["faults"] is None else tuple(map(_parse_fault, values["faults"])),
@@ -303,13 +297,12 @@ def _require_type(kind: type[T], value: Any) -> T:
     return value
 
 
-def encode_profile(profile: NodeProfile, bytes_max: int, *, may_compress: bool = False) -> bytes:
+def encode_profile(profile: NodeProfile, bytes_max: int) -> bytes:
     """
     Encodes a profile for gossip, in at most `bytes_max` bytes.
 
     If the profile is too large, even when compressed, it first loses redundant interface addresses, then the
     addresses of its faults, then its terms, and then links.
-    COMPAT(0.7.0, running): that release cannot read a compressed profile.
     """
     published = profile._replace(
         local=LocalReport(),
@@ -317,7 +310,7 @@ def encode_profile(profile: NodeProfile, bytes_max: int, *, may_compress: bool =
         failures=dict(islice(profile.failures.items(), CONFLICTS_MAX)),
     )
     content = _encode(published)
-    if may_compress and bytes_max < len(content) <= _EXPANDED_BYTES_MAX:
+    if bytes_max < len(content) <= _EXPANDED_BYTES_MAX:
         content = zlib.compress(content)
     if len(content) <= bytes_max:
         return content

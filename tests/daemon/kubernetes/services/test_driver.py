@@ -147,7 +147,7 @@ async def test_the_profile_follows_the_pod(tmp_path: Path) -> None:
             )
             is_ready.set()
             await loop.poll(profile(1), None, 0)
-            expected = profile(1)._replace(avoids_cordoned=True)
+            expected = profile(1)
             await async_wait_until(
                 lambda: gossip.profiles["a"] == encode_profile(expected._replace(faults=()), 999)
             )

@@ -8,7 +8,6 @@ import pytest
 
 from support.failover import Segment
 from weaveipam.core.protocol.fitness import PROXY_DOWN
-from weaveipam.core.protocol.node_profile import CONFLICTS_MAX
 from weaveipam.daemon.kubernetes.services.proxy_health import DOWN_S, STUCK_S, Response
 from weaveipam.kube.service_status import Announced
 
@@ -192,23 +191,6 @@ def test_a_port_that_never_responded_means_nothing(response: Response, others: R
     segment.run(5)
 
     assert ([("a", "takes")], []) == ([change[1:3] for change in segment.changes], segment.findings())
-
-
-def test_addresses_are_declined_during_an_upgrade() -> None:
-    """Beside daemons that ignore verdicts, more addresses leave than a profile has failures, each once."""
-    segment = proxied()
-    segment.old.update("bc")
-    segment.restart("bc")
-    for number in range(2 * CONFLICTS_MAX):
-        segment.add_service(f"s{number}", "a")
-    segment.run(5)
-    segment.changes.clear()
-    segment.proxies["a"] = "closed"
-    segment.flushed.add("a")
-    segment.run(MOVED_S)
-
-    assert {"b", "c"} == set(map(segment.holders, segment.addresses))
-    assert {("b", "takes"), ("c", "takes"), ("a", "drops")} == {change[1:3] for change in segment.changes}
 
 
 def test_a_remote_address_is_withdrawn_while_it_is_outdated() -> None:

@@ -44,9 +44,7 @@ def host_of(name: str) -> str:
 def plain_profile(name: str, length: int = 24) -> NodeProfile:
     """The profile of a healthy node with one link."""
     link = Link("eth0", (ip_interface(f"{host_of(name)}/{length}"),), f"mac {name}", is_default=True)
-    return NodeProfile(
-        (link,), terms={}, has_kube_proxy=True, avoids_cordoned=True, faults=(), prerequisites=(API,)
-    )
+    return NodeProfile((link,), terms={}, faults=(), prerequisites=(API,))
 
 
 class World:
@@ -189,7 +187,7 @@ def change_node(world: World, rng: Random) -> None:
         {"faults": (fault._replace(kind=NOT_ADVERTISING, device="", mode="bgp"),)},
         *[{"faults": (fault,), "local": LocalReport(evidence=(fault,))}] * 8,
         *({flag: True} for flag in ("is_excluded", "is_cordoned", "needs_endpoints")),
-        *({flag: False} for flag in ("is_running", "is_ready", "has_kube_proxy", "avoids_cordoned")),
+        *({flag: False} for flag in ("is_running", "is_ready")),
         {"local": LocalReport(is_deaf=True, has_lost_gateway=rng.random() < 0.5)},
         {"local": LocalReport(isolated=("eth0",))},
     ]

@@ -359,7 +359,7 @@ class Candidates:
         covering = {
             name: tuple(fault for fault in faults if fault.covers(links[name].name, rule.version, rule.mode))
             for name, faults in self._presence.faults.items()
-            if name in links and self._presence.supports_verdicts
+            if name in links
         }
         return {name: faults for name, faults in covering.items() if faults}
 

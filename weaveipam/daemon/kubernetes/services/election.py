@@ -394,30 +394,6 @@ class NodeElection:
         holders = self._terms.get(address, ())
         return [it._replace(endpoints=[*it.endpoints, *holders]) if it.is_local else it for it in services]
 
-    def has_substitute(self, choice: NodeChoice, services: Sequence[AnnouncedService]) -> bool:
-        """
-        Returns whether an address falls to this node, although one with a healthy kube-proxy could take it.
-
-        This node's own failure for the address is ignored, so declining it does not alter the result.
-        COMPAT(0.7.0, running): only `declining` needs this.
-        """
-        address, rule = parse_address(choice.address), self._rule_of(choice, services)
-        is_taken = choice.owner or address in self._roles or choice.chosen in self._unknown.nodes
-        if is_taken or not any(service.endpoints for service in services):
-            return False
-        failed = self._failures.get(address, {}).keys() - {self._me}
-        if choice.mode in ROUTED_MODES:
-            nodes = self._candidates.remote(rule).nodes
-            is_elected = self._me in nodes
-        else:
-            segment = self._candidates.local(rule, address)
-            nodes = segment.steady
-            is_elected = self._me == self._elect_on(segment, choice.address, services, failed)
-        if (required := required_nodes(services)) is not None:
-            nodes &= required
-            is_elected &= self._me in required
-        return is_elected and any(name in self.presence.proxying and name not in failed for name in nodes)
-
     def _rule_of(self, choice: NodeChoice, services: Sequence[AnnouncedService]) -> Rule:
         address = parse_address(choice.address)
         rule = self._rules.of(address, services[0].announcers)

@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
-from weaveipam.core.protocol.fitness import API, KUBE_PROXY, PROXY_RULES
+from weaveipam.core.protocol.fitness import API
 from weaveipam.core.protocol.node_profile import Address, Link, NodeProfile
 
 
@@ -76,17 +76,9 @@ class Presence:
         """The subset of `quiet` that is reported as silent. Those nodes lose all their Service addresses."""
         self.cut_off = frozenset(address for results in watchers for address in results.cut_off)
         """The node addresses that do not respond to a watcher whose own link works (see `link_health`)."""
-        self.proxying = frozenset(
-            name for name, node in profiles.items() if node.has_kube_proxy and name in live and name != me
-        )
-        """The other live nodes that have a healthy kube-proxy."""
         others = [node for name, node in profiles.items() if name in live and name != me]
         self.elsewhere = {name for node in others for name in node.prerequisites}
         """The prerequisites that any other live node has."""
-        if any(node.has_kube_proxy and node.faults is None for node in others):
-            self.elsewhere |= {KUBE_PROXY, *PROXY_RULES.values()}
-        self.supports_verdicts = all(node.faults is not None for node in others if node.is_running)
-        """COMPAT(0.7.0, running): that release ignores verdicts, and all must elect the same node."""
         self.faults = {name: node.faults for name, node in profiles.items() if node.faults and name in live}
         """The faults of each live node that has any."""
         self.is_stale = self.own.faults is not None and API not in self.own.prerequisites

@@ -157,23 +157,6 @@ class ElectionResults:
         self.stale = set()
         return changes
 
-    def substitutable(self, declined: Iterable[Address]) -> Iterator[NodeChoice]:
-        """
-        Yields the choices for which `NodeElection.has_substitute` is true, including pending changes.
-
-        `declined` are the addresses that this node already leaves to others, which come first.
-        """
-        own = (key for key, it in self._results.items() if it.choice.here or it.choice.chosen == self._me)
-        for address in dict.fromkeys((*map(str, declined), *sorted({*own, *self.stale}))):
-            if users := sorted(self._users.get(address, {}).items()):
-                services = [self.services[name] for name, _ in users]
-                if address in self.stale:
-                    choice = self.election.choose(services[0].addresses[users[0][1]], services)
-                else:
-                    choice = self._results[address].choice
-                if self.election.has_substitute(choice, services):
-                    yield choice
-
     def addresses_to_give_up(
         self, names: Iterable[str], held: Container[Address], *, is_confirmed: bool
     ) -> Iterator[str]:

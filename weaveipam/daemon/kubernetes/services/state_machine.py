@@ -38,7 +38,6 @@ from weaveipam.core.protocol.node_profile import Address, NodeProfile, decode_pr
 from weaveipam.core.protocol.requests.status import MemberList, ServicePools
 from weaveipam.daemon.kubernetes.services.announcement_table import AnnouncementTable, Summary
 from weaveipam.daemon.kubernetes.services.candidates import PoolRules
-from weaveipam.daemon.kubernetes.services.declining import decline
 from weaveipam.daemon.kubernetes.services.election import NodeElection
 from weaveipam.daemon.kubernetes.services.layout import Layout, canonical, layouts_of
 from weaveipam.daemon.kubernetes.services.link_health import LinkHealth
@@ -147,8 +146,6 @@ class ElectionStateMachine:
         self._proxy = ProxyStatus()
         self._watched: Sequence[WatchedLink] = ()
         """The links of other hosts that this node probes, as of the latest step."""
-        self._declined: Mapping[Address, str] = {}
-        """The addresses that this node leaves to others while some daemon ignores verdicts."""
         self._members = Members()
         self._timers = ElectionTimeouts(now)
         self._profiles_when_deaf: Mapping[str, bytes] = {}
@@ -185,10 +182,6 @@ class ElectionStateMachine:
         own = self._judge(own, inputs, now)
         profile = self._update_own(own, view.rules, inputs)
         self._update_election(view, [self._name])
-        if (declined := self._find_declined(own)) != self._declined:
-            self._declined = declined
-            profile = self._update_own(own, view.rules, inputs)
-            self._update_election(view, [self._name])
         stale = [*self.results.stale]
         self._update_table(inputs, own, now)
         timers.note_result(self.table.version, now)
@@ -255,13 +248,7 @@ class ElectionStateMachine:
         return own._replace(
             faults=self._verdict.update(evidence, now),
             prerequisites=tuple(sorted(filter(known.get, known))),
-            has_kube_proxy=known.get(KUBE_PROXY, False),
         )
-
-    def _find_declined(self, own: NodeProfile | None) -> Mapping[Address, str]:
-        if own is None or self.results.election.presence.supports_verdicts:
-            return {}
-        return decline(self.results.substitutable(self._declined), own)
 
     def _wake_at(self, now: float) -> float:
         deadlines = [self._members.due_at, self.results.due_at]
@@ -278,7 +265,6 @@ class ElectionStateMachine:
                 local=report.local._replace(is_deaf=self._is_deaf(report)),
                 is_holding=report.is_holding and now < self._timers.holding_until,
                 is_cordoned=inputs.is_cordoned,
-                avoids_cordoned=True,
             )
         if now < self._timers.starting_until:
             return None
@@ -372,12 +358,10 @@ class ElectionStateMachine:
             self._own, self._encoded = None, (None, b"")
             return b""
         own = with_relevant_conflicts(own, self.results.election.presence.names)
-        own = own._replace(failures={**own.failures, **self._declined})
         own = rules.apply_to_profile(own, dict(inputs.pools.labels))
         own = own._replace(terms=self._update_terms(own, has_report=inputs.report is not None))
-        is_current = self.results.election.presence.supports_verdicts
-        if (own, is_current) != self._encoded[0]:
-            self._encoded = (own, is_current), encode_profile(own, CONTENT_BYTES_MAX, may_compress=is_current)
+        if own != self._encoded[0]:
+            self._encoded = own, encode_profile(own, CONTENT_BYTES_MAX)
             published = decode_profile(self._encoded[1]) or own
             # Use the profile as the other daemons see it, so that all choose the same node. A node that still
             # holds addresses counts as ready, because the others wait for it.
@@ -461,7 +445,7 @@ def _edit_profile(published: bytes, edit: Callable[[NodeProfile], NodeProfile]) 
     last = decode_profile(published)
     if last is None or edit(last) == last:
         return published
-    return encode_profile(edit(last), CONTENT_BYTES_MAX, may_compress=not published.startswith(b"{"))
+    return encode_profile(edit(last), CONTENT_BYTES_MAX)
 
 
 def _nodes_of(

@@ -118,7 +118,7 @@ class NameSearch:
 
     def _list_candidates(self) -> list[str]:
         """Returns the names that the interface can have, in the order of preference."""
-        # COMPAT(0.8.0, running): that release finds a new name only if the first two are in this order.
+        # All daemons must try the names in the same order, or they could create two for one interface.
         names = [self._pod_name, self._long_name]
         if _NUMBERED.fullmatch(self._ifname):
             names += [f"{self._pod_name}/net{number}" for number in range(1, RENUMBERED_MAX + 1)]

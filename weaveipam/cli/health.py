@@ -64,8 +64,6 @@ def _assess(status: responses.Status) -> tuple[str, list[responses.ClusterPool]]
     """
     if not status["ready"]:
         return f"NOT READY: {status['why_not_ready']}", []
-    if any("definition" not in pool for pool in status["pools"]):  # COMPAT(0.1.0, stored): support bundles
-        return "UNKNOWN: this release is too old to be checked", []
     check = api.cluster_check(cached=not reads_bundle(), wait_s=WAIT_S)
     try:
         counts = ask(api.usage(WAIT_S).allowing(0))["pools"]

@@ -115,12 +115,7 @@ def _row_without_counts(pool: responses.Pool) -> Row:
 
 def _family_row(pool: responses.Pool, counts: responses.ClusterPool) -> Row:
     """Returns the row for one IP family of a pool, with that family's counts and ranges."""
-    # COMPAT(0.1.0, stored): the pools in that release's support bundles can lack these fields.
-    fields = {
-        "ranges": pool["ranges"],
-        "gateways": pool.get("gateways", []),
-        "excluded": pool.get("excluded", []),
-    }
+    fields = {"ranges": pool["ranges"], "gateways": pool["gateways"], "excluded": pool["excluded"]}
     return {**pool, **counts, **{key: _of_family(texts, counts["family"]) for key, texts in fields.items()}}
 
 

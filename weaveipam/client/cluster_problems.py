@@ -96,7 +96,6 @@ def combine(
         check = _without_restarts(check)
         # A restarting member may own the free addresses.
         pools = [pool for pool in pools if check["unanswered"] or not pool["unreachable"]]
-    # COMPAT(0.2.0, stored): support bundles from that release have no `findings`.
     problems = [*map(ClusterProblem.of, check.get("findings", ()))]
     if all(problem.kind != NO_ANSWER for problem in problems):
         problems += _summarize_silent_reports(local_name, check)
@@ -164,9 +163,7 @@ def _summarize_silent_reports(local_name: str, check: responses.ClusterCheck) ->
     }
     dead = tuple(dict.fromkeys(member["name"] for member in check["unanswered"] if member.get("advice")))
     if dead:
-        # COMPAT(0.2.0, stored): a support bundle without `findings` has a separate problem for each owner and
-        # ring, so none of them can serve as the summary.
-        if local_name in reports and "findings" in check:
+        if local_name in reports:
             yield replace(reports[local_name], kind=NO_ANSWER, nodes=dead)
     elif local_name in reports:
         yield replace(reports[local_name], nodes=tuple(reports))

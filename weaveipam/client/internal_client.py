@@ -8,7 +8,6 @@ request.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple, TypedDict, Unpack, cast
 
@@ -17,7 +16,7 @@ from weaveipam.client.api import Call
 from weaveipam.client.async_client import AsyncClient, method_of
 from weaveipam.client.async_transport import AsyncTransport
 from weaveipam.client.endpoint import Endpoint
-from weaveipam.client.errors import InvalidRequestError, RefusedError
+from weaveipam.client.errors import RefusedError
 from weaveipam.client.results import (
     AddressRange,
     Allocation,
@@ -222,10 +221,7 @@ class InternalClient(AsyncClient):
         """
         body = {"problems": [*details], "objects": objects, "subjects": [*subjects]}
         if reservations:
-            more = {"reservations": [*reservations], "reservation_problems": [*reservations.values()]}
-            with suppress(InvalidRequestError):  # COMPAT(0.10.0, running): its daemon rejects these fields
-                await self._call("PUT", "controller", "problems", body=body | more)
-                return
+            body |= {"reservations": [*reservations], "reservation_problems": [*reservations.values()]}
         await self._call("PUT", "controller", "problems", body=body)
 
     # Any request

@@ -31,7 +31,6 @@ def name_of(member: responses.SilentMember) -> str:
 
 def advice_for(unanswered: Sequence[responses.SilentMember]) -> str:
     """Returns the daemon's advice about unresponsive members, worded as the end of a sentence."""
-    # COMPAT(0.1.0, stored): support bundles of that release have no `advice`.
     return _first_advice(member.get("advice", "") for member in unanswered)
 
 

@@ -18,7 +18,6 @@ from weaveipam.config.pool_definition import (
 from weaveipam.config.pool_settings import RANGE_SETTINGS, SETTINGS
 from weaveipam.config.pools import has_subnets
 from weaveipam.config.range_drafts import cidr_length, written_of
-from weaveipam.core.protocol.pool_labels import LAYER2_LABEL, MANUAL_LABEL
 from weaveipam.core.protocol.values import NO_ATTRIBUTES, Attributes, Pool, PoolRange
 
 _POOL_LEVEL_SETTINGS = {key: setting for key, setting in SETTINGS.items() if setting not in RANGE_SETTINGS}
@@ -58,36 +57,6 @@ def pool_table(pool: Pool, *, subnets: bool | None = None) -> PoolDefinition:
         if value not in (setting.default, "", (), [], {}):
             table[key] = list(value) if isinstance(value, tuple) else value
     return cast("PoolDefinition", table | gateway)  # a test compares its keys with `SETTINGS`
-
-
-def from_any_daemon(table: PoolDefinition) -> PoolDefinition:
-    """
-    Returns a daemon's table with settings in place of the labels that an earlier release reports instead.
-
-    COMPAT(0.7.0, running): its feed of pool changes has `local` and `LAYER2_LABEL` for `layer2`.
-    COMPAT(0.10.0, running): it has `MANUAL_LABEL` for `manual` in a Service pool.
-    """
-    if "labels" not in table:
-        return table
-    result = table.copy()
-    labels = dict(result.pop("labels"))
-    if labels.pop(LAYER2_LABEL, None) == "true" and table.get("services") == "local":
-        result["services"] = "layer2"
-    if table.get("services") and labels.get(MANUAL_LABEL) == "true":
-        del labels[MANUAL_LABEL]
-        result["manual"] = True
-    return {**result, "labels": labels} if labels else result
-
-
-def for_any_daemon(table: PoolDefinition) -> PoolDefinition:
-    """
-    Returns a table that a daemon of an earlier release stores exactly as this release does.
-
-    COMPAT(0.10.0, running): it accepts `manual` for a Service pool but drops it, whereas it keeps any label.
-    """
-    if not (table.get("services") and table.get("manual")):
-        return table
-    return {**table, "labels": {**table.get("labels", {}), MANUAL_LABEL: "true"}}
 
 
 def as_defined(table: Mapping[str, object]) -> dict[str, Any]:

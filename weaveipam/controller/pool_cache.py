@@ -29,7 +29,7 @@ from weaveipam.client.responses import PoolChanges
 from weaveipam.client.results import Allocation, plain
 from weaveipam.client.results import Pool as PoolResult
 from weaveipam.config.pool_definition import PoolDefinition, RangeDefinition, holds_services
-from weaveipam.config.pool_printer import as_defined, for_any_daemon, from_any_daemon
+from weaveipam.config.pool_printer import as_defined
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.ranges import RANGE_SETTING_KEYS
 from weaveipam.controller.address_set import AddressSet, address_set, union_of
@@ -271,9 +271,7 @@ class PoolCache:
             wait_s = (
                 self._removal_timeout_s(name) if usable_in(before) - usable_in(table) else CONSENSUS_TIMEOUT_S
             )
-            pool = await self._daemon.sync_pool(
-                name, as_defined(for_any_daemon(table)), replace=True, wait=wait_s
-            )
+            pool = await self._daemon.sync_pool(name, as_defined(table), replace=True, wait=wait_s)
             self._cache_write_result(name, pool)
             return
         await self.create(table)
@@ -282,7 +280,7 @@ class PoolCache:
         """Creates a pool and its network. The daemon rejects this if a different pool has the same name."""
         if table["network"] != DEFAULT_NETWORK:
             await self._daemon.create_network(table["network"], wait=CONSENSUS_TIMEOUT_S)
-        pool = await self._daemon.create_pool(wait=CONSENSUS_TIMEOUT_S, **as_defined(for_any_daemon(table)))
+        pool = await self._daemon.create_pool(wait=CONSENSUS_TIMEOUT_S, **as_defined(table))
         self._cache_write_result(table["name"], pool)
 
     async def patch(self, name: str, change: Document) -> None:
@@ -312,7 +310,6 @@ class PoolCache:
 
     def _store(self, name: str, table: PoolDefinition | None) -> bool:
         """Stores a table, or removes it if `table` is None. Returns whether anything changed."""
-        table = table and from_any_daemon(table)
         if table == self.tables.get(name):
             return False
         self._pools.pop(name, None)

@@ -5,11 +5,10 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Collection, Iterator
-from typing import Any
 
 from weaveipam.config.cluster_facts import RELEASES, RELEASES_KEY
-from weaveipam.kubectl.invocation import EXIT_USAGE, PROGRAM, Invocation, PluginError, note
-from weaveipam.kubectl.objects import KubectlError, qualified_name, read_json, status_condition
+from weaveipam.kubectl.invocation import PROGRAM, Invocation, PluginError, note
+from weaveipam.kubectl.objects import qualified_name, read_json, status_condition
 from weaveipam.kubectl.pods import choose_pod
 from weaveipam.kubectl.preflight.reader import Object, Reader
 from weaveipam.kubectl.take_over_plan import ServiceStep
@@ -28,7 +27,6 @@ class AnnouncementCheck:
     def __init__(self, invocation: Invocation, pod: str) -> None:
         self._invocation = invocation
         self._pod: str | None = pod
-        self._has_preview = True
 
     def find_obstacles(
         self, steps: list[ServiceStep], services: list[Object], node_addresses: Collection[str]
@@ -126,33 +124,19 @@ class AnnouncementCheck:
         """Returns one row for each address, or None if the daemon has no information about Services."""
         rows = self._preview({"addresses": addresses}, POLL_TIMEOUT_S)
         if rows is None:
-            # COMPAT(0.7.0, running): that release shows only which node is elected.
-            document = self._ask(timeout_s=POLL_TIMEOUT_S)
-            if "--kubernetes" in document["why"]:
-                return None
-            states = {"": "announced", "NoEndpoints": "idle"}
-            rows = [{**it, "state": states.get(it["reason"], "blocked")} for it in document["addresses"]]
+            return None
         found = {row["address"]: row for row in rows}
         wanted = (address for texts in addresses.values() for address in texts)
         return [found.get(address, {"address": address, "state": "expected"}) for address in wanted]
 
     def _preview(self, request: Object, timeout_s: float | None) -> list[Object] | None:
-        """Returns the result of `announcements --preview`, or None if the daemon has no preview."""
-        rows: list[Object] | None = None
-        if self._has_preview:
-            try:
-                rows = self._ask("--preview", request=request, timeout_s=timeout_s)
-            except KubectlError as error:
-                if error.returncode != EXIT_USAGE:  # COMPAT(0.7.0, running): that release lacks the option
-                    raise
-        self._has_preview = rows is not None
-        return rows
-
-    def _ask(self, *options: str, request: Object | None = None, timeout_s: float | None) -> Any:
+        """Returns the result of `announcements --preview`, which is None if the daemon knows no Services."""
         self._pod = self._pod or choose_pod(self._invocation).name
-        words = *PROGRAM, "--output=json", "announcements", *options
-        command = self._invocation.in_pod(self._pod, *words, flags=("--stdin",) if request else ())
-        return read_json(command, "check the announcements", timeout_s, json.dumps(request).encode())
+        words = *PROGRAM, "--output=json", "announcements", "--preview"
+        command = self._invocation.in_pod(self._pod, *words, flags=("--stdin",))
+        body = json.dumps(request).encode()
+        rows: list[Object] | None = read_json(command, "check the announcements", timeout_s, body)
+        return rows
 
 
 def _addresses_to_announce(services: list[Object]) -> dict[str, list[str]]:

@@ -26,8 +26,7 @@ from support.daemon_clients import Counting
 from support.loopback import own_place
 from support.management import Kubectl
 from support.manager import ManagerRun, managing
-from support.releases import RELEASE_0_10, AnyRelease, check_out
-from weaveipam import __version__
+from support.releases import AnyRelease
 from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.controller.manager import RETRY_S, Manager
 from weaveipam.controller.pool_cache import PoolCache
@@ -248,28 +247,6 @@ async def test_a_pool_follows_edits_after_a_rollback(
         await cluster.until_reason("lan", "Ready")
         assert cluster.definition("lan")["services"] == "none"
         assert not cluster.definition("lan").get("manual")
-
-
-async def test_manual_is_applied_through_a_daemon_of_0_10(
-    api_server: ApiServer, daemon: AnyRelease, tmp_path: Path
-) -> None:
-    """A controller that is upgraded before its daemon keeps `manual`, in a new pool and in an edited one."""
-    daemon.run(check_out(RELEASE_0_10, tmp_path / "previous", "weaveipam", "ring", "cni"))
-    daemon.wait_ready()
-    assert __version__ != daemon.ask("GET", "/v1/status")["version"]
-    daemon.ask("POST", "/v1/pools", {"name": "old", "ranges": ["10.77.0.0/24"], "services": "layer2"})
-    async with controlled(api_server.kubeconfig, daemon, tmp_path / "kubeconfig") as cluster:
-        await cluster.until_reason("old", "Ready")
-        await cluster.client.patch(POOLS, "old", {"spec": {"manual": True}})
-        pool = new("new", ranges=["10.78.0.0/24"], services="layer2", manual=True)
-        await cluster.client.create(POOLS, {"kind": POOLS.name, **pool})
-        for name in ("old", "new"):
-            await cluster.until(name, lambda item: condition_of(item, "Manual"))
-
-    daemon.run(None)
-    daemon.wait_ready()
-    assert cluster.definition("old")["manual"]
-    assert cluster.definition("new")["manual"]
 
 
 async def test_a_pool_with_an_ignored_gateway_gets_a_warning(

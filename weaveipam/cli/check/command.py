@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from weaveipam.cli.check.cluster_check import problems_in, with_silent_reports
+from weaveipam.cli.check.cluster_check import problems_in
 from weaveipam.cli.check.duplicate_ips import RangeUse, duplicate_ip_problem, find_duplicate_ips
 from weaveipam.cli.check.network_probes import network_document, probe_problems, probe_tables
 from weaveipam.cli.check.notices import notices
@@ -104,7 +104,7 @@ def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> Non
     facts = {} if problems else {"problems": "none"}
     documents = [*map(problem_document, problems)]
     if network or everywhere:
-        documents = [problem.document() for problem in with_silent_reports(problems, response)]
+        documents = [problem.document() for problem in problems]
     if network:
         probed = network_document(response)
         facts["times"] = "small / large packets" if probed["probes"] else _NO_PROBES

@@ -47,5 +47,4 @@ async def vacate(daemon: InternalClient, pool: PoolDefinition, addresses: Addres
 
 
 def _is_node_allocation(allocation: Allocation) -> bool:
-    # COMPAT(0.9.0, running): its `weaveipam routes` keeps a tunnel address while the range drains.
     return is_node_key(allocation.key, allocation.node or "") or allocation.key.startswith(GATEWAY)

@@ -55,7 +55,6 @@ class Candidacies:
             control_plane=CONTROL_PLANE_LABEL in labels,
             leaving=cordons.here or is_leaving,
             may_stay=cordons.may_stay and not is_leaving,
-            obeys_absences=True,
         )
 
     def known(self, now: float) -> dict[Peer, Candidacy]:

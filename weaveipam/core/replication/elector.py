@@ -48,7 +48,7 @@ class Elector:
         if store.needs_list and self.wake_at == math.inf:
             # All electors get the same tombstones, so a random delay lets one of them ask for all.
             self.wake_at = now + LIST_DELAY * settings.member_check_s * self._rng.uniform(0.5, 1.0)
-        reply = replace(reply, is_full=store.name_count > settings.names_max, keeps_durable=True)
+        reply = replace(reply, is_full=store.name_count > settings.names_max)
         if (query := request.query) is None:
             return writes, reply
         if query.digest is not None and query.digest == store.digest(query.spans):

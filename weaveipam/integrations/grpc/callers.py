@@ -66,23 +66,11 @@ class Callers:
         # another pod network, and must not lock out that network's pods.
         if not all(map(_is_secondary, allocations)):
             return False
-        pods = await self._pods_at(address)
+        pods = await self._daemon.find_pods(address, self._namespaces, self._wait_s)
         return bool(pods) and all(pod.partition("/")[0] in self._namespaces for pod in pods)
 
     def _is_of_allowed_pod(self, allocation: Allocation) -> bool:
         return "pod" in allocation.labels and allocation.labels.get("namespace") in self._namespaces
-
-    async def _pods_at(self, address: str) -> list[str]:
-        try:
-            return await self._daemon.find_pods(address, self._namespaces, self._wait_s)
-        except RefusedError as error:
-            if error.reason != Reason.NOT_FOUND:
-                raise
-        detail = (
-            f"the pod with the address {address} is not known, because the daemon on the server's node runs "
-            "an earlier release. Call again when that daemon has been upgraded."
-        )
-        raise RefusedError(Reason.NOT_READY, detail)
 
     async def _allocations_at(self, address: str) -> list[Allocation]:
         """Returns the allocations of an address. Raises `RefusedError` if they are unknown."""

@@ -133,7 +133,7 @@ class HostInspector:
         )
         return {
             "findings": [(finding.kind, finding.detail) for finding in findings],
-            "subjects": [finding.subject for finding in findings],  # COMPAT(0.7.0, running): it expects pairs
+            "subjects": [finding.subject for finding in findings],
             "settings": self._settings(),
             "addresses": addresses,
             "failing": self._monitor.lasting(),

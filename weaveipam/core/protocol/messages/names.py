@@ -77,7 +77,7 @@ class NameReply:
     is_full: bool = False
     """Whether the sender now stores more names than a cluster is allowed to have."""
     keeps_durable: bool = False
-    """COMPAT(0.7.0, running): always true, because that release otherwise does not count the replica."""
+    """Unused. Fields are encoded by position, so the slot stays."""
     page: RecordPage | None = None
     """The result of the request's `query`."""
     agrees: bool = False

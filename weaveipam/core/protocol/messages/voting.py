@@ -74,7 +74,7 @@ class Candidacy:
     may_stay: bool = False
     """Whether the shutdown is still uncertain. The sender can then be an elector if too few others can."""
     obeys_absences: bool = field(default=False, compare=False)
-    """COMPAT(0.7.0, running): always true, because that release takes any other sender for 0.3.0."""
+    """Unused. Fields are encoded by position, so the slot stays."""
 
 
 @dataclass(frozen=True, slots=True)

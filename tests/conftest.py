@@ -5,6 +5,7 @@ import os
 import sys
 from collections.abc import Callable, Generator, Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, given, settings, strategies
@@ -122,25 +123,26 @@ def _number_of_seed(item: pytest.Function) -> int:
 
 @pytest.fixture
 def steps() -> Callable[[Callable[[], object]], int]:
-    """A function that counts the calls of functions during another call."""
+    """A function that counts the lines that a call executes."""
     return _steps
 
 
 def _steps(work: Callable[[], object]) -> int:
-    """The number of function calls. It is the same in each run, however busy the machine is."""
-    count = 0
+    """The number of executed lines. It is the same in each run, however busy the machine is."""
+    count, tracer = 0, sys.gettrace()
 
-    def note(_frame: object, event: str, _argument: object) -> None:
+    def note(_frame: object, event: str, _argument: object) -> Any:
         nonlocal count
-        count += event in {"call", "c_call"}
+        count += event == "line"  # unlike calls, this includes each iteration of a comprehension
+        return note
 
     # A collection would add the calls of hypothesis's callback, and of other tests' finalizers.
     gc.disable()
-    sys.setprofile(note)
+    sys.settrace(note)
     try:
         work()
     finally:
-        sys.setprofile(None)
+        sys.settrace(tracer)
         gc.enable()
     return count
 

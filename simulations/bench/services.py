@@ -20,7 +20,7 @@ from weaveipam.controller.log import Log
 from weaveipam.controller.services import controller
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import Client, Object
-from weaveipam.kube.service_status import LABEL, SERVICES
+from weaveipam.kube.service_status import SERVICES, announced_by
 from weaveipam.kube.watch import follow
 
 MANIFEST = Path("deploy/services/controller-rights.yaml")
@@ -92,8 +92,8 @@ async def _start_cluster(bench: Bench, stack: AsyncExitStack, count: int) -> Cli
     bench.progress(f"creating {count:,} Services")
     await for_each(range(count), lambda number: client.create(SERVICES, _service(f"old-{number}"), NAMESPACE))
     served: set[str] = set()
-    async for changes in follow(client, SERVICES, NAMESPACE, labels=LABEL):
-        served.update(item["metadata"]["name"] for item in changes.items)
+    async for changes in follow(client, SERVICES, NAMESPACE):
+        served.update(item["metadata"]["name"] for item in changes.items if announced_by(item))
         if len(served) == count:
             break
     await _time_new_service(client, "first")  # wait until the controller has worked off its queue

@@ -137,10 +137,8 @@ class Host(Machine):
             settings: GossipSettings,
             rng: Random,
             now: float,
-            *,
-            size: Callable[[Message], int],
         ) -> Gossip:
-            self.gossip = policy.gossip(me, endpoint, settings, rng, now, size=size)
+            self.gossip = policy.gossip(me, endpoint, settings, rng, now)
             for rumour in roster:
                 self.gossip.members.hear(rumour, now)
             return self.gossip

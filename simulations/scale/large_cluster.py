@@ -51,7 +51,7 @@ from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, Client
 from weaveipam.kube.discovery import OBJECT
 from weaveipam.kube.keys import KeySecret, SecretContent
-from weaveipam.kube.service_status import LABEL, SERVICES
+from weaveipam.kube.service_status import SERVICES
 from weaveipam.kube.watch import follow
 
 SEGMENT = IPv4Network("198.18.0.0/16")
@@ -217,7 +217,7 @@ class LargeCluster:
         """Waits until Services have addresses, and records them for the next `publish` of their nodes."""
         pending = {f"web-{number}": self.node_of(number) for number in numbers}
         fields = f"metadata.name={min(pending)}" if len(pending) == 1 else ""
-        watch = follow(self.client, SERVICES, cluster_objects.SERVICE_NAMESPACE, labels=LABEL, fields=fields)
+        watch = follow(self.client, SERVICES, cluster_objects.SERVICE_NAMESPACE, fields=fields)
         async with asyncio.timeout(PATIENCE_S), aclosing(watch):
             while pending:
                 for item in (await anext(watch)).items:

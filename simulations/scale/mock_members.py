@@ -272,7 +272,7 @@ class MockMembers:
 
     def _respond(self, content: bytes) -> list[_Packet]:
         """Passes the content of a packet to the responder, and returns the replies to its sender."""
-        header, messages = codec.WIRE.decode_content(content)
+        header, messages = codec.decode_content(content)
         if header.cluster_id == self.cluster_id:
             self._daemons[header.sender] = header.endpoint
         if isinstance(first := next(iter(messages), None), RemoteRequest):
@@ -324,7 +324,7 @@ class MockMembers:
         """Sends the responder's packets, except for those to `asker`, which it returns."""
         replies = []
         for send in (effect for effect in effects if isinstance(effect, Send)):
-            packet = _Packet(send.target, codec.WIRE.decode_packet(send.packet)[1], send.channel)
+            packet = _Packet(send.target, codec.decode_packet(send.packet)[1], send.channel)
             mock = self._endpoints.get(send.target)
             if send.target == asker:
                 replies.append(packet)

@@ -12,7 +12,7 @@ The `list` command shows the first line of a scenario's docstring. Constants des
 - `POOL`, `PER_NODE` and `BLOCK_SIZE` are the range and the settings of the pool.
 - `SUBNET_LENGTH` makes the clients on each node request addresses from their own subnet of that length.
 - `PRESET` and `PROBE_INTERVAL_S` set the timing of simulated daemons.
-- `RELEASE` and `KEYRING` are the version of weaveipam and the encryption keys with which the daemons start.
+- `KEYRING` has the encryption keys with which the daemons start.
 - `CONSENSUS = True` forms the cluster by consensus instead of from seeds.
 - `FORMED = False` starts `play` before the cluster has formed.
 - `WARM_UP_S` extends the formation in virtual time, so that the first transfers and elections are over.

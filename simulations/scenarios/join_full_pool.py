@@ -2,13 +2,11 @@
 A node joins while the pool is nearly full, and must gather its headroom once the pods are gone.
 
 At first, every member declines to spare addresses. The new daemon asks such a member again only after the
-member's free-space hints have improved, so the hints must also reach a daemon that runs an older release (see
-`simulations.simulator.releases`). The `headroom` checker verifies the result.
+member's free-space hints have improved. The `headroom` checker verifies the result.
 """
 
 from __future__ import annotations
 
-from simulations.simulator.releases import Release
 from simulations.simulator.stage import Stage
 
 NODES = 3
@@ -17,8 +15,6 @@ MINUTES = 0.5
 """The default duration of the scenario."""
 POOL = "10.32.0.0/23"
 """The address range of the pool, which is large enough for the daemons to gather headroom."""
-RELEASE: Release = "older"
-"""The release that all daemons run."""
 
 
 def play(stage: Stage) -> None:

@@ -91,7 +91,6 @@ def grow_with_quorum(stage: SimulatedStage, rng: Random) -> None:
     """
     world = stage.world
     names = [machine.name for machine in world.running()]
-    world.layout = replace(world.layout, wire=world.machines[names[0]].settings.wire)
     stage.expect_majority()
     for count in range(len(LAST_RANGES)):
         stage.set_pool("last", LAST_RANGES[: count + 1], rng.choice(names))

@@ -33,7 +33,6 @@ LANDMARKS: Mapping[str, str] = {
     "followed": "a key's addresses moved from the daemon that allocated them to another daemon",
     "restart-leaving": "a daemon crashed while leaving, and continued to leave after its restart",
     "bad-packet": "an invalid packet was rejected",
-    "version-shown": "a daemon received a packet with an unsupported wire version",
     "forged-packet": "an encrypted packet was modified in transit, and was rejected",
     "replayed-packet": "an encrypted packet was replayed or arrived far too late, and was rejected",
     "death-before-persist": "a daemon crashed before a write",

@@ -60,8 +60,8 @@ TTL_RANGE_S = 86_400, 30 * 86_400
 """The bounds of the requested TTLs, which are long enough that no key expires."""
 REQUESTS_PER_S = (1.0, 4.0, 10.0)
 """The possible request rates of a run."""
-OUTAGE_CHANCE, DOWNGRADE_CHANCE = 0.4, 0.15
-"""The probabilities that one host is down, or runs the previous release, during a period of faults."""
+OUTAGE_CHANCE, RESTART_CHANCE = 0.4, 0.15
+"""The probabilities that one host is down, or restarts its daemon, during a period of faults."""
 RECOVERY_CHANCE = 0.8
 """The probability that the cluster can recover from the faults before a disk is lost."""
 SYNC_WAIT_S = 30.0
@@ -184,7 +184,7 @@ class _Rounds:
         """Executes one round in a healthy cluster, and returns whether the cluster is healthy again."""
         rng, records = self._rng, self._records
         victim, loss = self._choose_victim(), rng.choice(LOSSES)
-        self._inject_faults(rng.uniform(1.0, 6.0), may_downgrade=True)
+        self._inject_faults(rng.uniform(1.0, 6.0), may_restart=True)
         if rng.random() < RECOVERY_CHANCE and not records.recover():
             return False
         if loss == "rolled-back" and not self._stage.wait(
@@ -254,8 +254,8 @@ class _Rounds:
                 losses[-1] += f" and {name} back with an empty disk"
                 self._records.replace_disk(name)
 
-    def _inject_faults(self, seconds: float, *, may_downgrade: bool = False) -> None:
-        inject_faults(self._stage, self._seed, self._faults, self._rng, seconds, may_downgrade=may_downgrade)
+    def _inject_faults(self, seconds: float, *, may_restart: bool = False) -> None:
+        inject_faults(self._stage, self._seed, self._faults, self._rng, seconds, may_restart=may_restart)
 
 
 def inject_faults(
@@ -265,7 +265,7 @@ def inject_faults(
     rng: Random,
     seconds: float,
     *,
-    may_downgrade: bool = False,
+    may_restart: bool = False,
 ) -> None:
     """Injects transient faults for a number of seconds, and then repairs them."""
     state, world, records = stage.fault_state, stage.world, stage.records
@@ -275,8 +275,10 @@ def inject_faults(
     if rng.random() < OUTAGE_CHANCE:
         state.observer.mark("power-cut", "power failure", [machine.name], seconds)
         state.keep_off([machine], seconds)
-    elif may_downgrade and rng.random() < DOWNGRADE_CHANCE:
-        records.downgrade(machine.name)
+    elif may_restart and rng.random() < RESTART_CHANCE:
+        state.observer.mark("stop", f"{machine.name} restarts its daemon", [machine.name])
+        machine.stop()
+        state.restart_daemon(machine)
     records.monitor.is_disturbed = True
     stage.run(seconds)
     records.monitor.is_disturbed = False

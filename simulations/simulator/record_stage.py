@@ -16,13 +16,10 @@ from simulations.simulator.facts import RecordKind
 from simulations.simulator.faults import catalog
 from simulations.simulator.faults.host_faults import FaultState, HostSnapshot
 from simulations.simulator.faults.recoveries import salvage
-from simulations.simulator.faults.upgrades import install
 from simulations.simulator.health import CHECK_S, HealthMonitor
 from simulations.simulator.record_clients import RecordClient, RecordClients
-from simulations.simulator.releases import PREVIOUS
 from simulations.simulator.world.machine import Machine
 from simulations.simulator.world.views import addresses_of
-from weaveipam.core.protocol.codec import WIRE
 from weaveipam.core.protocol.requests.conflicts import Conflicts, GetConflicts
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.settings import NodeSettings
@@ -208,11 +205,6 @@ class RecordStage:
         machine.settings = replace(machine.settings, join=join, seeds=(), pools=())
         return machine
 
-    def downgrade(self, name: str) -> None:
-        """Restarts a daemon with the previous release, until `repair` or `recover` is called."""
-        install(self._state, self._world.machines[name], PREVIOUS)
-        self._state.restart_daemon(self._world.machines[name])
-
     # Recovery
 
     def remove_lost(self) -> None:
@@ -230,11 +222,9 @@ class RecordStage:
         return self._remove_until(lambda: all(peer.name != name for peer in self.monitor.unremoved()))
 
     def repair(self) -> None:
-        """Ends all transient faults and downgrades, and starts the daemons of all hosts that are not lost."""
+        """Ends all transient faults, and starts the daemons of all hosts that are not lost."""
         catalog.end(self._state)
         for machine in self._world.machines.values():
-            if machine.settings.wire is PREVIOUS:
-                install(self._state, machine, WIRE)
             self._state.restart_daemon(machine)
 
     def recover(self) -> bool:

@@ -33,7 +33,6 @@ from simulations.simulator.health import HealthMonitor
 from simulations.simulator.outcome import Outcome, percentiles
 from simulations.simulator.plan import SWARM, Plan
 from simulations.simulator.quiescence import wait_for_adaptation
-from simulations.simulator.releases import RELEASES
 from simulations.simulator.simulated_stage import SimulatedStage
 from simulations.simulator.user_cluster import UserCluster
 from simulations.simulator.workloads import policies
@@ -46,7 +45,6 @@ from simulations.simulator.world.views import is_ready, members_of
 from simulations.simulator.world.world import Layout, World
 from simulations.sources import commit
 from weaveipam.config.pools import parse_pools
-from weaveipam.core.protocol.codec import WIRE
 from weaveipam.core.protocol.decisions import with_changes
 from weaveipam.core.protocol.keyring import UNSEALED, Key, KeyRing
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool, RingId
@@ -158,12 +156,10 @@ def _run_scenario(plan: Plan, watch: Callable[[float], None]) -> tuple[Simulated
     keyring = getattr(scenario, "KEYRING", None) or _keyring(seed, 1.0 if cluster else ENCRYPTION_CHANCE)
     keys = {key: getattr(scenario, key.upper(), "") for key in ("per_node", "block_size")}
     pools = pools_of([("default", pool)], **keys)
-    wire = RELEASES[scenario.RELEASE] if hasattr(scenario, "RELEASE") else WIRE
     layout = Layout(
         pools=pools,
         preset=preset,
         probe_interval_s=getattr(scenario, "PROBE_INTERVAL_S", 0.0),
-        wire=wire,
         keyring=keyring,
         consensus=getattr(scenario, "CONSENSUS", False),
         subnet_length=getattr(scenario, "SUBNET_LENGTH", 0),

@@ -11,7 +11,6 @@ fewer addresses can be allocated than should be free, some have leaked.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
-from dataclasses import replace
 from functools import cached_property, partial
 from random import Random
 
@@ -28,7 +27,6 @@ from simulations.simulator.faults.nodepool import NodePool
 from simulations.simulator.observer import Observer
 from simulations.simulator.pools import is_dual_stack, rings_of, size_of
 from simulations.simulator.record_stage import RecordStage
-from simulations.simulator.releases import RELEASES, Release
 from simulations.simulator.workloads.clients import (
     EXPIRED_TTLS,
     TRANSFERRED,
@@ -296,11 +294,6 @@ class SimulatedStage:
     def records(self) -> RecordStage:
         """The operations on durable records and disks. The first use starts the health monitor."""
         return RecordStage(self.fault_state, self._rng, self.run, self.claim)
-
-    def install(self, release: Release, *names: str) -> None:
-        self.observer.mark("start", f"the {release} release is installed", names)
-        for machine in self._machines(names):
-            machine.settings = replace(machine.settings, wire=RELEASES[release])
 
     def power_cut(self, *names: str) -> None:
         self.observer.mark("power-cut", "power failure", names)

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import Protocol
 
-from simulations.simulator.releases import Release
 from weaveipam.core.protocol.keyring import Key
 
 UNDECRYPTABLE_EVENTS = frozenset({"unsealed-packet", "unknown-key", "forged-packet"})
@@ -150,10 +149,6 @@ class Stage(Protocol):
 
     def delete(self, *names: str) -> None:
         """Deletes the Nodes and permanently powers off their hosts, without any weaveipam command."""
-        ...
-
-    def install(self, release: Release, *names: str) -> None:
-        """Installs a release on hosts whose daemons are down. It takes effect at the next start."""
         ...
 
     def slow_down(self, names: Sequence[str], times: float) -> None:

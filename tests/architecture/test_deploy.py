@@ -11,13 +11,10 @@ import sys
 import tomllib
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
 
 import pytest
-import yaml
 
 from cni.conflists import STANDARD_PLUGINS
-from cni.traces import RESULTS
 from simulations.testbeds.hosts.place import Place
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from simulations.testbeds.kubernetes.dockerfile import copied_paths
@@ -53,24 +50,6 @@ def weaveipam(arguments: Sequence[str]) -> subprocess.CompletedProcess[str]:
 def settings(name: str) -> list[str]:
     """All values of a setting in the unit, in order."""
     return re.findall(rf"^{name}=(.*)$", UNIT.read_text(), re.MULTILINE)
-
-
-def manifests() -> dict[str, Any]:
-    """The objects of the manifest, one of each kind."""
-    return {
-        document["kind"]: document for document in yaml.safe_load_all((DEPLOY / "daemonset.yaml").read_text())
-    }
-
-
-def pod() -> dict[str, Any]:
-    """The pod that runs on each node."""
-    spec: dict[str, Any] = manifests()["DaemonSet"]["spec"]["template"]["spec"]
-    return spec
-
-
-def containers() -> list[dict[str, Any]]:
-    """The containers of the pod, init containers first."""
-    return [*pod()["initContainers"], *pod()["containers"]]
 
 
 @pytest.fixture
@@ -139,93 +118,6 @@ def test_unit_starts_an_agent_that_exists(tmp_path: Path) -> None:
 
     assert program == PROGRAM
     assert outcome.returncode == 0, outcome.stderr
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("node", ["node-1", "node-4"])
-def test_manifest_starts_an_agent_that_exists(tmp_path: Path, node: str) -> None:
-    """The agent accepts the arguments and configuration in the manifest, on seeds and other nodes."""
-    config = tmp_path / "config.toml"
-    config.write_text(manifests()["ConfigMap"]["data"]["config.toml"])
-    values = {"NODE_NAME": node, "NODE_ADDRESS": "192.0.2.14"}
-    (agent,) = pod()["containers"]
-    arguments = [
-        re.sub(r"\$\((\w+)\)", lambda match: values[match[1]], argument).replace(CONFIG, str(config))
-        for argument in agent["args"]
-    ]
-
-    outcome = weaveipam([*arguments, "--check-config"])
-
-    assert {variable["name"] for variable in agent["env"]} == set(values)
-    assert outcome.returncode == 0, outcome.stderr
-
-
-@pytest.mark.slow
-def test_manifest_installs_the_cni_program(tmp_path: Path) -> None:
-    """The init command installs the CNI plugin and its configuration in the mounted directories."""
-    (install,) = pod()["initContainers"]
-    mounted = {mount["mountPath"]: tmp_path / mount["name"] for mount in install["volumeMounts"]}
-    arguments = []
-    for argument in install["args"]:
-        option, equals, path = argument.partition("=")
-        arguments.append(f"{option}={mounted[path]}" if equals else argument)
-
-    outcome = weaveipam(arguments)
-
-    assert outcome.returncode == 0, outcome.stderr
-    assert all(list(directory.iterdir()) for directory in mounted.values())
-
-
-def test_manifest_is_consistent() -> None:
-    """The targets of selectors, volumes, probes and ports exist."""
-    labels = manifests()["DaemonSet"]["spec"]["template"]["metadata"]["labels"]
-    http = tomllib.loads(manifests()["ConfigMap"]["data"]["config.toml"])["http"]
-    (agent,) = pod()["containers"]
-    gossip = {(port["port"], port["protocol"]) for port in manifests()["Service"]["spec"]["ports"]}
-
-    assert labels == manifests()["Service"]["spec"]["selector"]
-    assert labels == manifests()["DaemonSet"]["spec"]["selector"]["matchLabels"]
-    assert {mount["name"] for container in containers() for mount in container["volumeMounts"]} == {
-        volume["name"] for volume in pod()["volumes"]
-    }
-    assert gossip == {(port["containerPort"], port["protocol"]) for port in agent["ports"]}
-    for probe, path in (("livenessProbe", "/healthz"), ("readinessProbe", "/readyz")):
-        get = agent[probe]["httpGet"]
-        assert (http, path) == (f"{get['host']}:{get['port']}", get["path"])
-
-
-def test_manifest_keeps_the_hosts_paths() -> None:
-    """The CNI plugin runs on the host, and finds the daemon's files at the same paths."""
-    (agent,) = pod()["containers"]
-    mounted = {mount["name"]: mount["mountPath"] for mount in agent["volumeMounts"]}
-    shared = {
-        volume["name"]: volume["hostPath"]["path"] for volume in pod()["volumes"] if "hostPath" in volume
-    }
-
-    assert {"run", "state", "cni-results", "netns"} == mounted.keys() & shared.keys()
-    assert all(mounted[name] == shared[name] for name in mounted.keys() & shared.keys())
-
-
-def test_manifest_shows_the_daemon_which_pods_are_there() -> None:
-    """The daemon can read the runtime's files, but not change them."""
-    (agent,) = pod()["containers"]
-    read_only = {mount["mountPath"] for mount in agent["volumeMounts"] if mount.get("readOnly")}
-
-    assert {str(RESULTS), "/run/netns"} <= read_only
-
-
-def test_manifest_gives_no_power() -> None:
-    """
-    No container can gain capabilities or write to its image.
-
-    Only one has a capability, to install files.
-    """
-    for container in containers():
-        context = container["securityContext"]
-        added = {"add": ["DAC_OVERRIDE"]} if container["name"] == "cni-install" else {}
-        assert context["capabilities"] == {"drop": ["ALL"]} | added
-        assert context["allowPrivilegeEscalation"] is False
-        assert context["readOnlyRootFilesystem"] is True
 
 
 class PowerlessPlan(DaemonPlan):

@@ -631,11 +631,9 @@ def test_check_lists_problems(tmp_path: Path) -> None:
             made.launch("--name", name, "--init", "seeds=a,b", *where)
         for made in (first, second):
             made.hear(SERVES)
-        assert {"contested": [], "foreign": [], "lent": [], "twice": []} == first.ask("conflicts")
+        assert {"foreign": [], "lent": [], "twice": []} == first.ask("conflicts")
         assert "conflicts  none\n" == first.run("conflicts").stdout
         assert (0, "problems  none\n") == ((ran := first.run("check")).returncode, ran.stdout)
-        refused = first.run("conflicts", "resolve", "10.32.0.8/29", "--owner", "b")
-        assert (1, "weaveipam: not-found: ") == (refused.returncode, refused.stderr[:22])
         second.kill()
         first.wait(lambda: first.run("check").returncode == 4)
         assert ["owner-away"] == [

@@ -80,14 +80,12 @@ def test_the_list_has_the_description_of_each_command() -> None:
     assert {} == wrong
 
 
-def test_aliases_and_hidden_commands_work() -> None:
-    """Aliases and hidden commands work, although the help does not list them."""
+def test_aliases_work() -> None:
+    """Aliases work, although the help does not list them."""
     context = click.Context(program)
     known = dict(commands())
 
     assert [program.get_command(context, name) for name in ("nodes", "peers")] == [known["members"]] * 2
-    assert "resolve" not in known["conflicts"].get_help(click.Context(known["conflicts"]))
-    assert "conflicts resolve" in known
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,7 @@ from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.kubernetes.programs import program
 from support.chart import ROOT, needs_helm
 from support.kubernetes_page import Shell, sections
-from support.releases import PREVIOUS, RELEASE_0_12, check_out
+from support.releases import PREVIOUS, RELEASE_0_11, RELEASE_0_12, check_out
 from weaveipam import __version__
 
 pytestmark = [needs_helm, pytest.mark.slow]
@@ -292,6 +292,24 @@ def test_an_upgrade_can_be_undone(user: Administrator) -> None:
     assert before == user.contents(*WRITTEN, *WORKLOADS)
 
 
+@pytest.mark.parametrize("install", [INSTALL, "kubectl apply -k deploy/presets/own"], ids=["helm", "kubectl"])
+def test_running_daemons_of_0_11_block_the_upgrade(user: Administrator, install: str) -> None:
+    """The error's command stops them, and the upgrade then works."""
+    check_out(RELEASE_0_11, user.checkout / "previous", "deploy")
+    user.run(f"cd previous; {install}")
+    counts = dict.fromkeys(("currentNumberScheduled", "desiredNumberScheduled", "numberReady"), 1)
+    status = json.dumps({"status": counts | {"numberMisscheduled": 0}})
+    user.run(f"kubectl -n kube-system patch daemonset weaveipam --subresource=status -p '{status}'")
+    upgrade = f"helm upgrade --install weaveipam {CHART} -n kube-system --take-ownership {NO_ENFORCER}"
+    upgrade += " --dry-run=server"
+
+    error = user.run(upgrade, fails=True)
+
+    assert "the daemons run 0.11.0" in error
+    user.run(error.partition("stop all daemons with: ")[2].splitlines()[0])
+    assert "the daemons run" not in user.run(f"{upgrade} 2>&1 || true")
+
+
 def test_microk8s_needs_other_addresses_while_calico_runs(user: Administrator) -> None:
     """The chart rejects the default range of MicroK8s while Calico runs, and accepts another range."""
     user.imitate("calico-node")
@@ -386,7 +404,8 @@ def test_what_others_own_is_left_alone(user: Administrator) -> None:
     """The chart leaves alone other programs' CRDs, another release, and the user's own network."""
     user.run("sed '/app.kubernetes.io.name/d' deploy/claims/metal3.yaml > theirs.yaml")
     user.run("kubectl create -f theirs.yaml --selector clusterctl.cluster.x-k8s.io")
-    user.run("kubectl apply -f deploy/daemonset.yaml")
+    check_out(PREVIOUS, user.checkout / "previous", "deploy")
+    user.run("kubectl apply -f previous/deploy/daemonset.yaml")
     theirs = "crd/ippools.ipam.metal3.io"
     user.run(f"kubectl wait --for=condition=Established {theirs}")
     before = user.get(theirs)

@@ -36,6 +36,7 @@ from support.releases import (
     RELEASE_0_8,
     RELEASE_0_9,
     RELEASE_0_10,
+    RELEASE_0_11,
     RELEASE_0_12,
     AnyRelease,
     check_out,
@@ -45,10 +46,6 @@ from weaveipam.core.protocol.records import Record, StoredName
 from weaveipam.daemon.storage.store import STORE_NAME, Store
 
 pytestmark = pytest.mark.slow
-
-IN_BETWEEN = [
-    pytest.param(commit, marks=pytest.mark.nightly) for commit in (RELEASE_0_10, RELEASE_0_9, RELEASE_0_8)
-]
 
 
 class Host(AnyRelease):
@@ -134,10 +131,10 @@ def sources_of(tmp_path_factory: pytest.TempPathFactory) -> SourcesOf:
     return cache(lambda commit: check_out(commit, directory / commit, "weaveipam", "ring", "cni"))
 
 
-@pytest.fixture(params=[PREVIOUS, *IN_BETWEEN, pytest.param(RELEASE_0_7, marks=pytest.mark.nightly)])
-def previous(sources_of: SourcesOf, request: pytest.FixtureRequest) -> Path:
-    """The sources of each earlier release that can share a cluster with this one."""
-    return sources_of(request.param)
+@pytest.fixture
+def previous(sources_of: SourcesOf) -> Path:
+    """The sources of the release that can share a cluster with this one."""
+    return sources_of(PREVIOUS)
 
 
 @pytest.fixture
@@ -191,7 +188,6 @@ def identities(at: Host) -> set[tuple[str, str]]:
     return {(member["name"], member["incarnation"]) for member in at.ask("GET", "/v1/members")}
 
 
-@pytest.mark.parametrize("previous", [PREVIOUS, *IN_BETWEEN, RELEASE_0_7], indirect=True)
 @pytest.mark.parametrize(("seeds", "old"), [("abc", "a"), ("abc", "bc"), ("a", "a"), ("a", "bc")])
 def test_a_cluster_is_shared_with_the_previous_release(
     make_hosts: MakeHosts, previous: Path, seeds: str, old: str
@@ -246,21 +242,6 @@ def test_a_daemon_joins_and_restarts_among_the_other_release(
     )
 
 
-def test_both_releases_can_create_layer2_pools(make_hosts: MakeHosts, previous: Path) -> None:
-    """0.7.0 accepts the mode `layer2` beside this release, whose wire version it checks first."""
-    hosts = make_hosts("ab")[:2]
-    run(dict(zip(hosts, (None, previous), strict=True)))
-
-    for number, host in enumerate(hosts):
-        host.ask(
-            "POST",
-            "/v1/pools",
-            {"name": host.name, "ranges": [f"192.0.2.{number + 1}"], "services": "layer2"},
-        )
-
-    assert ["layer2"] * 2 == [pool["definition"]["services"] for pool in hosts[1].ask("GET", "/v1/pools")[:2]]
-
-
 @pytest.mark.parametrize("order", ["abc", pytest.param("cba", marks=pytest.mark.nightly)])
 def test_a_rollout_that_skips_a_release(make_hosts: MakeHosts, sources_of: SourcesOf, order: str) -> None:
     """Each daemon becomes ready beside 0.6.0, and both sides use up their addresses without a duplicate."""
@@ -277,7 +258,7 @@ def test_a_rollout_that_skips_a_release(make_hosts: MakeHosts, sources_of: Sourc
                     had[key] = host.allocate(key)
 
     first = hosts[order[0]]
-    assert "needs 0.7.0 in between" in first.events("wire-version")[0]["detail"]
+    assert "runs an earlier release" in first.events("wire-version")[0]["detail"]
     create_pool(first, 1, hosts.values())
     assert had == {key: address for host in hosts.values() for key, address in host.held().items()}
     assert len(had) == len({*had.values()}) > 250
@@ -357,30 +338,6 @@ def test_a_daemon_goes_back_to_the_previous_release(make_hosts: MakeHosts, previ
     assert {f"name/{name}": address for name, address in names.items()} == a.held()
 
 
-def test_the_history_outlasts_a_time_with_0_2(make_hosts: MakeHosts, sources_of: SourcesOf) -> None:
-    """
-    The history survives a rollback to 0.2.0, and no address that 0.2.0 allocated is reused afterwards.
-
-    The stored order of free addresses still lists such an address.
-    """
-    a, _, _ = make_hosts("a")
-    run({a: None})
-    a.ask("POST", "/v1/pools", {"name": "quick", "ranges": ["10.6.0.0/29"], "cooldown": 1})
-    with Client(a.socket) as client:
-        address = client.allocate("first", pool="quick").addresses[0].address
-        client.release("first")
-        a.wait(lambda: not any(usage.cooling for usage in client.usage()), "without cooldowns")
-        assert a.terminate() == 0
-        assert "Cooled" in a.stored()
-        run({a: sources_of(RELEASE_0_2)})
-        client.claim("second", address)
-
-        run({a: None})
-
-        assert ["second", "first"] == [entry.allocation.key for entry in client.history(address).entries]
-        assert address not in {client.allocate(key, pool="quick").addresses[0].address for key in "wxyz"}
-
-
 def test_exactly_the_given_allocation_is_released_with_the_previous_release(
     make_hosts: MakeHosts, previous: Path
 ) -> None:
@@ -443,6 +400,7 @@ def test_a_name_that_0_2_has_received_is_whole_after_the_upgrade(
         RELEASE_0_8,
         RELEASE_0_9,
         RELEASE_0_10,
+        RELEASE_0_11,
         PREVIOUS,
     ],
 )
@@ -470,28 +428,6 @@ def test_all_daemons_are_upgraded_together(make_hosts: MakeHosts, sources_of: So
     create_pool(b, 1, [a, b])
     remove(a, c, [a, b])
     assert names == {name: b.use(name) for name in names}
-
-
-@pytest.mark.parametrize(
-    ("commit", "advice"),
-    [
-        (LATE_0_1, "a runs 0.1.0, and needs 0.7.0 in between"),
-        (RELEASE_0_2, "a runs 0.2.0, and needs 0.7.0 in between"),
-        (RELEASE_0_3, "a runs one of 0.3.0 to 0.6.0, and needs 0.7.0 in between"),
-    ],
-)
-def test_a_skipped_release_is_named(
-    make_hosts: MakeHosts, sources_of: SourcesOf, commit: str, advice: str
-) -> None:
-    """A daemon that skipped a release logs which one to install first, and both daemons still allocate."""
-    a, b, _ = make_hosts("ab")
-    run(dict.fromkeys((a, b), sources_of(commit)))
-    b.run(None)
-
-    b.wait(lambda: bool(b.events("wire-version")), "sure that it has logged the release")
-    assert advice in b.events("wire-version")[0]["detail"]
-    b.wait_ready()
-    assert a.allocate("one") != b.allocate("two")
 
 
 def test_durable_allocations_of_0_3_are_replicated_after_the_upgrade(

@@ -92,7 +92,6 @@ def test_all_daemons_read_one_file_at_once(cluster: Cluster, file: Path, tmp_pat
         given = daemon.ask("POST", "/v1/allocations", {"key": "k", "pool": "more"})
         assert given["addresses"][0]["address"].startswith("10.33.0.")
     cluster.wait_agreed()
-    assert [0, 0, 0] == [daemon.ask("GET", "/v1/status")["contested"] for daemon in daemons]
 
     again = cli(daemons[0], "reload", "-o", "json")
     assert (0, "") == (again.returncode, again.stderr)

@@ -10,7 +10,6 @@ import pytest
 from ring.address import parse_cidr
 from simulations import scenarios
 from simulations.simulator.plan import Plan
-from simulations.simulator.releases import RELEASES, Release
 from simulations.simulator.run import run
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.keyring import Key, KeyRing
@@ -24,7 +23,6 @@ DEMANDED = [
     "minority-of-one",
     "asymmetric-partition",
     "rolling-restart",
-    "rolling-upgrade",
     "mass-death",
     "mass-start",
     "exact-exhaustion",
@@ -251,12 +249,6 @@ class Rehearsal:
         assert not set(names) & self._up
         self._up |= set(names)
         self._lost -= set(names)
-
-    def install(self, release: Release, *names: str) -> None:
-        """Only stopped daemons can get another release."""
-        self._check_groups(names)
-        assert not set(names) & self._up
-        assert release in RELEASES
 
     def pause(self, *names: str) -> None:
         """Only running daemons can be paused."""

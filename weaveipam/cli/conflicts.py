@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 import click
 
 from weaveipam.cli.common import ask, common
-from weaveipam.cli.completion import complete_member
 from weaveipam.cli.output import Row, Table, emit
 from weaveipam.client import api
 from weaveipam.core.protocol.name_pools import are_name_addresses
@@ -29,9 +28,8 @@ LENT_COLUMNS = "lent network key holder holder_incarnation+"
     "weaveipam conflicts",
     "weaveipam conflicts -o json | jq -r '.twice[].range'",
 )
-@click.group(invoke_without_command=True, subcommand_metavar="")
-@click.pass_context
-def conflicts(context: click.Context) -> None:
+@click.command()
+def conflicts() -> None:
     """
     List duplicate IPs, and addresses in use on a node that does not own them.
 
@@ -41,8 +39,6 @@ def conflicts(context: click.Context) -> None:
     FOREIGN addresses are in use on this host but are owned by another daemon. LENT addresses are owned by
     this daemon but are in use on another host. Neither kind requires any action.
     """
-    if context.invoked_subcommand is not None:
-        return
     document = ask(api.CONFLICTS)
     tables = [
         Table(TWICE_COLUMNS, [_duplicate_row(used) for used in document["twice"]]),
@@ -54,31 +50,6 @@ def conflicts(context: click.Context) -> None:
     ]
     nonempty = [table for table in tables if table.rows]
     emit(document, *nonempty, facts={} if nonempty else {"conflicts": "none"})
-
-
-@common(
-    "weaveipam conflicts resolve 10.32.0.8/29 --owner node-2",
-    "weaveipam conflicts resolve fd00:32::10 --owner node-3 --network blue",
-)
-@conflicts.command("resolve", hidden=True)
-@click.argument("contested", metavar="RANGE")
-@click.option(
-    "--owner",
-    metavar="NAME",
-    shell_complete=complete_member,
-    required=True,
-    help="The daemon that is expected to own the range.",
-)
-@click.option("--network", metavar="NAME", help="The network of the range. Default: default.")
-def resolve(*, contested: str, owner: str, network: str | None) -> None:
-    """
-    Confirm which daemon owns a range.
-
-    This command changes nothing, because each address always has exactly one owner. It exists only for
-    compatibility with existing scripts.
-    """
-    document = ask(api.resolve_conflict(contested, owner, network))
-    emit(document, facts={"decided": document["detail"]})
 
 
 def _display_range(conflict: responses.Place) -> str:

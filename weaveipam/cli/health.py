@@ -98,7 +98,7 @@ def _describe_conflicts(status: responses.Status) -> str:
 
     `responses.Status` explains the counters.
     """
-    kinds = {"contested": status["contested"], "foreign": status["foreign"], "lent": status["lent"]}
+    kinds = {"foreign": status["foreign"], "lent": status["lent"]}
     counts = [f"{count} {kind}" for kind, count in kinds.items() if count]
     if status["unadopted"]:
         counts.append(f"{status['unadopted']} foreign not yet protected by the owner")

@@ -1709,7 +1709,6 @@ class AnnouncementCheck:
     def __init__(self, invocation: Invocation, pod: str) -> None:
         self._invocation = invocation
         self._pod: str | None = pod
-        self._has_preview = True
 
     def find_obstacles(
         self, steps: list[ServiceStep], services: list[Object], node_addresses: Collection[str]
@@ -1796,44 +1795,30 @@ class AnnouncementCheck:
 
     def _is_done(self, row: Object, *, is_settled: bool) -> bool:
         # Nodes confirm layer 2 addresses. For a BGP address they report only a failure, which takes a moment.
-        if row["state"] == "announced" and row["node"] and self._has_preview:
+        if row["state"] == "announced" and row["node"]:
             return True
         # The preview lists the endpoints itself, whereas the election may not have read them yet.
-        if row["state"] == "idle" and self._has_preview:
+        if row["state"] == "idle":
             return True
-        return is_settled and row["state"] in {"announced", "idle"}
+        return is_settled and row["state"] == "announced"
 
     def _read_rows(self, addresses: dict[str, list[str]]) -> list[Object] | None:
         """Returns one row for each address, or None if the daemon has no information about Services."""
         rows = self._preview({"addresses": addresses}, POLL_TIMEOUT_S)
         if rows is None:
-            # COMPAT(0.7.0, running): that release shows only which node is elected.
-            document = self._ask(timeout_s=POLL_TIMEOUT_S)
-            if "--kubernetes" in document["why"]:
-                return None
-            states = {"": "announced", "NoEndpoints": "idle"}
-            rows = [{**it, "state": states.get(it["reason"], "blocked")} for it in document["addresses"]]
+            return None
         found = {row["address"]: row for row in rows}
         wanted = (address for texts in addresses.values() for address in texts)
         return [found.get(address, {"address": address, "state": "expected"}) for address in wanted]
 
     def _preview(self, request: Object, timeout_s: float | None) -> list[Object] | None:
-        """Returns the result of `announcements --preview`, or None if the daemon has no preview."""
-        rows: list[Object] | None = None
-        if self._has_preview:
-            try:
-                rows = self._ask("--preview", request=request, timeout_s=timeout_s)
-            except KubectlError as error:
-                if error.returncode != EXIT_USAGE:  # COMPAT(0.7.0, running): that release lacks the option
-                    raise
-        self._has_preview = rows is not None
-        return rows
-
-    def _ask(self, *options: str, request: Object | None = None, timeout_s: float | None) -> Any:
+        """Returns the result of `announcements --preview`, which is None if the daemon knows no Services."""
         self._pod = self._pod or choose_pod(self._invocation).name
-        words = *PROGRAM, "--output=json", "announcements", *options
-        command = self._invocation.in_pod(self._pod, *words, flags=("--stdin",) if request else ())
-        return read_json(command, "check the announcements", timeout_s, json.dumps(request).encode())
+        words = *PROGRAM, "--output=json", "announcements", "--preview"
+        command = self._invocation.in_pod(self._pod, *words, flags=("--stdin",))
+        body = json.dumps(request).encode()
+        rows: list[Object] | None = read_json(command, "check the announcements", timeout_s, body)
+        return rows
 
 
 def _addresses_to_announce(services: list[Object]) -> dict[str, list[str]]:
@@ -1855,7 +1840,7 @@ REQUEST_TIMEOUT_S = 20.0
 UNDO_TIMEOUT_S = 60.0
 """Seconds for which the undo is retried, after a conflict with the controller or an API server error."""
 _ASSIGNMENT_METADATA = {
-    "labels": ("weaveipam.io/announced",),
+    "labels": ("weaveipam.io/announced",),  # COMPAT(0.12.0, running): its controller writes the label
     "annotations": (
         *("weaveipam.io/announce-as", "weaveipam.io/allocated-for", "weaveipam.io/managed"),
         *("purelb.io/allocated-by", "purelb.io/allocated-from"),

@@ -91,13 +91,6 @@ def reload(*, dry_run: bool, wait_s: float | None = None) -> Call[responses.Relo
     return _call("POST", "reload", dry_run=query_flag(dry_run), wait_s=wait_s)
 
 
-def resolve_conflict(addresses: str, owner: str, network: str | None) -> Call[responses.Resolution]:
-    """Confirms which daemon owns a range."""
-    return _call(
-        "POST", "conflicts", "resolve", body={"range": addresses, "owner": owner, "network": network}
-    )
-
-
 def preview_announcements(body: Mapping[str, object]) -> Call[list[responses.AnnouncementPreview]]:
     """Predicts which node will announce each address of another load balancer."""
     return _call("POST", "announcements", "preview", body=body)

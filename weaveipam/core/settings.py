@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from weaveipam.core.gossip.settings import GossipSettings
-from weaveipam.core.protocol import codec
 from weaveipam.core.protocol.keyring import UNSEALED, KeyRing
 from weaveipam.core.protocol.values import Endpoint, Pool
 from weaveipam.core.state.settings import AllocationSettings
@@ -32,8 +31,6 @@ class NodeSettings:
     """The initial pools if this node forms a cluster, sorted by name."""
     gossip: GossipSettings = field(default_factory=GossipSettings)
     allocation: AllocationSettings = field(default_factory=AllocationSettings)
-    wire: codec.Wire = codec.WIRE
-    """The protocol versions of this release. The simulator overrides them to test upgrades."""
     keyring: KeyRing = UNSEALED
     has_key: bool = True
     """If false, `keyring` is a placeholder, and the node joins or forms no cluster until `SetKeyring`."""

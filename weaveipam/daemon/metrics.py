@@ -186,7 +186,6 @@ def _node_metrics(status: Status) -> Iterable[Metric]:
     members = {"alive": alive, "other": status.members_total - alive}
     yield _gauges("members", "Cluster members, including this daemon.", "state", members)
     yield _gauge("conflicts", "Address conflicts, up to 100.", len(status.conflicts))
-    yield _gauge("contested_addresses", "Addresses with two owners (always 0).", status.contested)
     yield _gauge("addresses_in_use_twice", "Duplicate IP addresses.", status.duplicates)
     adopted = {"yes": foreign - status.unprotected, "no": status.unprotected}
     help_text = "Addresses in use on this node that other daemons own, by whether the owner protects them."

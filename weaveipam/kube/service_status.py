@@ -20,7 +20,7 @@ LOAD_BALANCERS = "spec.type=LoadBalancer"
 SETTINGS = "weaveipam-services"
 """The ConfigMap that enables support for LoadBalancer Services."""
 LABEL = "weaveipam.io/announced"
-"""Daemons up to 0.3.0 watch only the Services and EndpointSlices that have this label set to `true`."""
+"""COMPAT(0.12.0, stored): up to that release, served Services had this label. The controller removes it."""
 ASSIGNED = "weaveipam.io/AddressAssigned"
 """The condition that the controller sets on every Service that it serves."""
 FOREIGN_STATUS = "ForeignStatus"
@@ -105,9 +105,8 @@ def text_of(addresses: Sequence[Announced]) -> str:
     """
     Encodes addresses as the message of the `RECORD` condition.
 
-    COMPAT(0.6.0, stored): that release rejects unknown keys, does not announce unknown modes, and uses the
-    first entry for each address. A `layer2` address therefore has a `local` entry, and a second entry with
-    its real mode. That release's controller rewrites the whole message, so no second entry becomes stale.
+    COMPAT(0.12.0, running): that release reads a `layer2` address only as a `local` entry, followed by a
+    second entry with its real mode.
     """
     entries = [entry._asdict() for entry in without_layer2(addresses)]
     entries += [{"address": address, "mode": "layer2"} for address in layer2_addresses(addresses)]
@@ -181,10 +180,14 @@ def announcers_from(entries: Any) -> tuple[Announcers, ...]:
 
 def _decode_entries(text: str) -> list[Announced]:
     try:
-        entries = [Announced(**entry) for entry in json.loads(text)]
+        known = ({key: entry[key] for key in Announced._fields if key in entry} for entry in json.loads(text))
+        entries = [Announced(**entry) for entry in known]
     except (ValueError, TypeError, RecursionError):
         return []  # the controller will rewrite the condition
-    return with_layer2((entry for entry in entries if entry.mode != "layer2"), layer2_addresses(entries))
+    first = {entry.address: entry for entry in reversed(entries)}
+    return with_layer2(
+        (entry for entry in entries if first[entry.address] is entry), layer2_addresses(entries)
+    )
 
 
 _NO_FREE_ADDRESS = " has no free "

@@ -24,7 +24,7 @@ REQUEST_TIMEOUT_S = 20.0
 UNDO_TIMEOUT_S = 60.0
 """Seconds for which the undo is retried, after a conflict with the controller or an API server error."""
 _ASSIGNMENT_METADATA = {
-    "labels": ("weaveipam.io/announced",),
+    "labels": ("weaveipam.io/announced",),  # COMPAT(0.12.0, running): its controller writes the label
     "annotations": (
         *("weaveipam.io/announce-as", "weaveipam.io/allocated-for", "weaveipam.io/managed"),
         *("purelb.io/allocated-by", "purelb.io/allocated-from"),

@@ -113,12 +113,12 @@ class AnnouncementCheck:
 
     def _is_done(self, row: Object, *, is_settled: bool) -> bool:
         # Nodes confirm layer 2 addresses. For a BGP address they report only a failure, which takes a moment.
-        if row["state"] == "announced" and row["node"] and self._has_preview:
+        if row["state"] == "announced" and row["node"]:
             return True
         # The preview lists the endpoints itself, whereas the election may not have read them yet.
-        if row["state"] == "idle" and self._has_preview:
+        if row["state"] == "idle":
             return True
-        return is_settled and row["state"] in {"announced", "idle"}
+        return is_settled and row["state"] == "announced"
 
     def _read_rows(self, addresses: dict[str, list[str]]) -> list[Object] | None:
         """Returns one row for each address, or None if the daemon has no information about Services."""

@@ -26,7 +26,6 @@ from simulations.simulator.faults.recoveries import is_witnessed, salvage
 from simulations.simulator.faults.restores import restore_elector
 from simulations.simulator.faults.scaling import scale_down
 from simulations.simulator.faults.spot_nodes import park_node
-from simulations.simulator.faults.upgrades import change_releases
 from simulations.simulator.world.machine import Machine
 from simulations.simulator.world.network import Quality
 from simulations.simulator.world.world import World
@@ -521,7 +520,6 @@ FAULTS: dict[str, Fault] = {
     "clock-jump": Fault(0.15, _start_clock_jump),
     "crash": Fault(0.5, _start_crash),
     "stop": Fault(0.2, _start_stop),
-    "upgrade": Fault(0.25, change_releases),
     "mortality": Fault(0.3, _start_mortality),
     "power-cut": Fault(0.25, _start_power_cut),
     "pause": Fault(0.3, _start_pause),

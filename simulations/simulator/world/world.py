@@ -44,7 +44,6 @@ from simulations.simulator.world.trace import Trace
 from simulations.simulator.world.views import addresses_of, count_free_addresses, owned_by, progress_of
 from weaveipam.core.forming.other_daemons import JOIN_ONLY, Init
 from weaveipam.core.gossip.settings import GossipSettings
-from weaveipam.core.protocol.codec import WIRE, Wire
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.keyring import KEYS_MAX, UNSEALED, KeyRing
 from weaveipam.core.protocol.requests import Refusal, Request, Response
@@ -83,8 +82,6 @@ class Layout:
     """
     Whether all daemons form the cluster by consensus, knowing only their number, instead of using seeds.
     """
-    wire: Wire = WIRE
-    """The wire format of the release that new machines run."""
     keyring: KeyRing = UNSEALED
     """The encryption keys with which every daemon starts."""
     node_labels: tuple[tuple[tuple[str, str], ...], ...] = ()
@@ -227,7 +224,6 @@ class World:
             pools=self.layout.pools if init != JOIN_ONLY else (),
             gossip=self.gossip,
             allocation=self._allocation_settings(len(self.machines)),
-            wire=self.layout.wire,
             keyring=self.keyring,
         )
         machine = Machine(name, settings, self.timeline, self.network, self.trace, f"{self._seed}/{name}")

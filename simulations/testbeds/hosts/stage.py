@@ -25,7 +25,6 @@ from simulations.checkers.convergence import disagreements
 from simulations.simulator.facts import DaemonExited, Departed, RecordsLost, RemovalRequested, View
 from simulations.simulator.phases import PhaseLog
 from simulations.simulator.pools import size_of
-from simulations.simulator.releases import RELEASES, Release
 from simulations.simulator.stage import UnsupportedError
 from simulations.testbeds.hosts.cluster import plan_cluster
 from simulations.testbeds.hosts.conflist import DEBIAN_PLUGINS
@@ -373,12 +372,6 @@ class HostStage:
     def expect_majority(self) -> None:
         """Only records a limitation, because this stage does not check response times."""
         self.note_limitation("response times are not checked here")
-
-    def install(self, release: Release, *names: str) -> None:
-        """Only records a limitation, because all daemons run the same release."""
-        assert release in RELEASES
-        assert not any(self._hosts[name].daemon.pid for name in names)
-        self.note_limitation("all daemons run the same release")
 
     def slow_down(self, names: Sequence[str], times: float) -> None:  # noqa: ARG002 - required by Stage
         """Only records a limitation, because this stage cannot slow daemons down."""

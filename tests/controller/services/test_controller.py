@@ -22,7 +22,7 @@ from weaveipam.core.protocol.values import MANAGED_BY_LABEL
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import EVENTS, NAMESPACES, NODES, Client, Kind, Object
 from weaveipam.kube.objects import condition_of
-from weaveipam.kube.service_status import ANNOTATION, LABEL, SERVICES, Announced, announced_by, text_of
+from weaveipam.kube.service_status import ANNOTATION, SERVICES, Announced, announced_by, text_of
 
 pytestmark = pytest.mark.slow
 
@@ -43,7 +43,7 @@ async def test_the_life_of_services(any_kubeconfig: Path, daemon: Daemon) -> Non
         await cluster.make(GROUPS, "default", {"local": v4("192.0.2.10 - 192.0.2.11")})
         item = await cluster.served("a", "192.0.2.10")
         assert announced_by(item) == [Announced("192.0.2.10", "local", "192.0.2.0/24")]
-        assert item["metadata"]["labels"] == {LABEL: "true"}
+        assert "labels" not in item["metadata"]
         outputs = {"allocated-by": "PureLB", "allocated-from": "default", "pool-type": "local"}
         assert {key: item["metadata"]["annotations"][f"purelb.io/{key}"] for key in outputs} == outputs
         assert "192.0.2.10 from group default" in await cluster.event("a", "AddressAssigned")
@@ -66,7 +66,7 @@ async def test_the_life_of_services(any_kubeconfig: Path, daemon: Daemon) -> Non
         await cluster.delete(GROUPS, "default")
         await cluster.change(SERVICES, "b", spec={"type": "NodePort"})
         item = await cluster.until(
-            SERVICES, "b", lambda item: LABEL not in item["metadata"].get("labels", {})
+            SERVICES, "b", lambda item: ANNOTATION not in item["metadata"].get("annotations", {})
         )
         assert (addresses_of(item), condition_of(item, CONDITION)) == ([], {})
         await cluster.eventually(lambda: cluster.keys() == {"service/life/c/192.0.2.10": "192.0.2.10"})

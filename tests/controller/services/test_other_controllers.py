@@ -30,7 +30,6 @@ from weaveipam.kube.objects import condition_of
 from weaveipam.kube.service_status import (
     CONTESTED,
     FOREIGN_STATUS,
-    LABEL,
     RECORD,
     SERVICES,
     SETTINGS,
@@ -153,8 +152,8 @@ async def test_beside_k3s(any_kubeconfig: Path, daemon: Daemon) -> None:
             CONFIG_MAPS, SETTINGS, {"data": {"without-class": "ignore"}}, "kube-system"
         )
         cluster.start()
-        item = await cluster.until(SERVICES, "web", lambda it: LABEL not in it["metadata"].get("labels", {}))
-        assert (len(addresses_of(item)), item["status"].get("conditions")) == (len(NODES), None)
+        item = await cluster.until(SERVICES, "web", lambda it: not it["status"].get("conditions"))
+        assert len(addresses_of(item)) == len(NODES)
         await cluster.eventually(lambda: not cluster.keys())
 
 

@@ -23,7 +23,7 @@ from weaveipam.controller.services.service import NOT_ANNOUNCED, Service
 from weaveipam.kube.discovery import SLICES
 from weaveipam.kube.informer import Key
 from weaveipam.kube.objects import condition_of
-from weaveipam.kube.service_status import LABEL, SERVICES, Announced
+from weaveipam.kube.service_status import SERVICES, Announced
 
 ADDRESS = "172.30.0.200"
 SAID = {"type": NOT_ANNOUNCED, "reason": "NoNode", "message": "as before"}
@@ -117,7 +117,7 @@ async def test_a_pool_without_announcers(own_api_server: ApiServer, nodes: Annou
     async with serving_services(own_api_server.kubeconfig, daemon, "outage") as cluster:
         await cluster.service("web", selector={"app": "web"})
         await cluster.served("web", ADDRESS)
-        about = {"name": "web", "labels": {LABEL: "true", "kubernetes.io/service-name": "web"}}
+        about = {"name": "web", "labels": {"kubernetes.io/service-name": "web"}}
         endpoints = {"addressType": "IPv4", "endpoints": [{"addresses": ["10.32.0.2"], "nodeName": "node-1"}]}
         await cluster.client.create(SLICES[0], {"metadata": about, **endpoints}, "outage")
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from ring.address import Family, Range, format_address
+from ring.address import Family, Range
 from ring.ring import Peer, Run, Token
 from support.cluster import Cluster, messages
 from weaveipam.core.protocol import codec
@@ -21,8 +21,6 @@ from weaveipam.core.protocol.requests.conflicts import (
     Conflicts,
     GetCheck,
     GetConflicts,
-    Resolution,
-    ResolveConflict,
 )
 from weaveipam.core.protocol.requests.membership import Leave, RemovePeers
 from weaveipam.core.protocol.values import Loan, RingId
@@ -43,11 +41,6 @@ def conflicts(cluster: Cluster, name: str) -> Conflicts:
     answer = cluster.answer(name, GetConflicts())
     assert isinstance(answer, Conflicts)
     return answer
-
-
-def resolve(cluster: Cluster, name: str, address: int, owner: str) -> Any:
-    """Ask a daemon to decide which key keeps an address."""
-    return cluster.answer(name, ResolveConflict(Family.V4, Range(address, address + 1), owner))
 
 
 def owner(cluster: Cluster, name: str, address: int) -> str:
@@ -101,21 +94,6 @@ def test_a_token_with_two_owners_leaves_one_owner(contested: tuple[Any, int]) ->
 
     assert [conflicts(world, name) for name in "abc"] == [Conflicts((), (), ())] * 3
     assert [loser] * 3 == [owner(world, name, address) for name in "abc"]
-
-
-def test_there_is_nothing_to_decide(contested: tuple[Any, int]) -> None:
-    """The command that used to decide between two owners only reports which one has the address."""
-    world, address = contested
-    keeper = owner(world, "a", address)
-    answers = {name: resolve(world, "a", address, name) for name in "bc"}
-    (refused,) = (answer for name, answer in answers.items() if name != keeper)
-
-    assert answers[keeper] == Resolution(
-        f"no address of {format_address(Family.V4, address)} is contested here; it belongs to {keeper}"
-    )
-    assert isinstance(refused, Refusal)
-    assert refused.reason is Reason.NOT_FOUND
-    assert f"it belongs to {keeper}" in refused.detail
 
 
 def take(world: Cluster, to: str, at: int, times: int = 1) -> None:

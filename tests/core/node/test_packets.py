@@ -19,14 +19,12 @@ from weaveipam.core.protocol import codec
 from weaveipam.core.protocol.decisions import Ballot, Command
 from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX, Channel, Send
 from weaveipam.core.protocol.keyring import UNSEALED
-from weaveipam.core.protocol.messages import Header, Message
+from weaveipam.core.protocol.messages import Message
 from weaveipam.core.protocol.messages.membership import FreeHint, Ping, Rumour
-from weaveipam.core.protocol.messages.transfer import GrantAck
 from weaveipam.core.protocol.messages.voting import Accept
 from weaveipam.core.protocol.values import Endpoint, MemberState, RingId, RingRuns
 
 ME, HERE, THERE = Peer("me", 1), Endpoint("me", 1), Endpoint("you", 1)
-PLAIN, CHANGED, NEW = Ping(1, ME, 7), Ping(2, ME, 7, stream=True), GrantAck(1)
 
 
 @pytest.fixture
@@ -35,7 +33,7 @@ def packets() -> Packets:
     gossip = Gossip(ME, HERE, GossipSettings(), Random(1), 0.0)
     for number in range(40):
         gossip._apply(Rumour(Peer(f"n{number}", 1), Endpoint(f"n{number}", 1), MemberState.ALIVE, 0), 0.0)
-    made = Packets(ME, HERE, codec.WIRE, PacketSecurity(UNSEALED, b""), gossip)
+    made = Packets(ME, HERE, PacketSecurity(UNSEALED, b""), gossip)
     made.set_cluster_id(b"cluster1")
     return made
 
@@ -80,32 +78,6 @@ def test_a_long_message_goes_on_a_stream(packets: Packets) -> None:
 
     assert [*pings(1), long, *pings(1)] == said(sends)
     assert [Channel.DATAGRAM, Channel.STREAM, Channel.DATAGRAM] == [send.channel for send in sends]
-
-
-@pytest.mark.parametrize(
-    ("speaks", "expected"),
-    [
-        (None, [(1, [PLAIN]), (2, [NEW, CHANGED]), (1, [PLAIN])]),
-        (1, [(1, [PLAIN, PLAIN])]),
-        (2, [(2, [PLAIN, NEW, CHANGED, PLAIN])]),
-    ],
-)
-@pytest.mark.parametrize("stream", [False, True])
-def test_new_messages_are_dropped_only_for_older_peers(
-    speaks: int | None, expected: list[tuple[int, list[Message]]], *, stream: bool
-) -> None:
-    """A peer of unknown version gets new message types in separate packets, so that it can read the rest."""
-    wire = codec.Wire(
-        codec.Schema(2, since={"GrantAck": 2, "Ping.stream": 2}, needed=frozenset({"Ping.stream"}))
-    )
-    gossip = Gossip(ME, HERE, GossipSettings(), Random(1), 0.0)
-    made = Packets(ME, HERE, wire, PacketSecurity(UNSEALED, b""), gossip)
-    if speaks is not None:
-        made.read(wire.previous.encode_packet(Header(bytes(8), Peer("you", 1), THERE, speaks), ()))
-
-    sends = made.sends(THERE, [PLAIN, NEW, CHANGED, PLAIN], stream=stream)
-
-    assert [(send.packet[0], list(wire.decode_packet(send.packet)[1])) for send in sends] == expected
 
 
 def test_a_proposal_is_encoded_once_for_all_members(

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, make_dataclass
+from dataclasses import make_dataclass
 from hashlib import blake2b
-from typing import Annotated, Any, ClassVar, NamedTuple, TypeVar
+from typing import Annotated, Any, TypeVar
 from zlib import crc32
 
 import msgpack
@@ -18,7 +18,6 @@ from ring.limits import NAME_BYTES_MAX, Between
 from ring.ring import Peer, Run, Token
 from weaveipam.core.protocol import codec, decisions, fields, records
 from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX, STREAM_BYTES_MAX
-from weaveipam.core.protocol.field_flags import Flag, Since
 from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.messages import (
     Header,
@@ -166,9 +165,8 @@ ALLOCATION = st.builds(
     U64,
     changed=U64,
 )
-# The wire has no values of its own for headroom, which `test_headroom_keeps_its_released_encoding` covers.
-NEED = st.sampled_from([Need.FREE, Need.COOLING, Need.DRY_RUN])
-REASON = st.sampled_from([reason for reason in RefusalReason if reason is not RefusalReason.NOT_SELECTED])
+NEED = st.sampled_from([need for need in Need if need is not Need.REFILL])  # see `_HEADROOM_SIZE`
+REASON = st.sampled_from(RefusalReason)
 SPACE_REQUEST = FAMILY.flatmap(
     lambda f: (
         st.builds(
@@ -187,7 +185,7 @@ SPACE_REQUEST = FAMILY.flatmap(
             ring(f),
             span(f).map(lambda addresses: (addresses,)),
             st.just(1),
-            NEED | st.sampled_from([Need.REFILL, Need.HEADROOM]),
+            st.sampled_from(Need),
             TEXT,
         )
     )
@@ -501,7 +499,7 @@ class TestPackets:
     def test_bytes_are_stable(self) -> None:
         """The encoded bytes are stable, so that daemons of different builds understand each other."""
         expected = (
-            "02e2da95be"  # version, checksum,
+            "05e2da95be"  # version, checksum,
             "dc0002"  # an array of two
             "94c4080000000000000000"  # the header: the cluster id,
             "92a66e6f64652d31cf1000000000000000"  # the sender,
@@ -511,7 +509,7 @@ class TestPackets:
             "92a66e6f64652d32030b90c2"  # target, fingerprint, hints, and that it is a datagram
         )
 
-        assert expected == codec.PacketCodec(codec.SCHEMA, 2).encode_packet(HERE, [PING]).hex()
+        assert expected == codec.encode_packet(HERE, [PING]).hex()
 
     def test_wide_addresses(self) -> None:
         """The last IPv6 address and its successor are encoded as bytes."""
@@ -631,137 +629,27 @@ HOSTILE = {
 }
 
 
-class Inside(NamedTuple):
-    """A value with a new field in version 3."""
-
-    name: str
-    more: Annotated[int, Since(3)] = 5
-
-
-@dataclass(frozen=True, slots=True)
-class Grown:
-    """A message with a new field in version 2, and a value that has one in version 3."""
-
-    one: Inside
-    many: tuple[Inside, ...]
-    perhaps: Annotated[Inside, Since(2)] | None = None
-    late: Annotated[int, Since(2), Flag.NEEDED] = 7
-
-
-@dataclass(frozen=True, slots=True)
-class Fresh:
-    """A message that was added in version 3."""
-
-    SINCE: ClassVar[int] = 3
-
-    number: int
-
-
-TABLES = {1: membership.Ping, 4: membership.Rumour, 100: Grown, 101: Fresh}
-GROWTH = {**fields.versions_of(Grown, Fresh), "Header.max_version": 2}
-WIRES = {version: codec.Wire(codec.Schema(version, TABLES, GROWTH)) for version in (1, 2, 3, 4)}
-"""Successive releases. They have the same tables, but no release uses a later version."""
-FULL: Any = Grown(Inside("a", 1), (Inside("b", 2), Inside("c")), Inside("d", 4), 8)
-FRESH: Any = Fresh(1)
-
-
 class TestVersions:
-    """Packets between two successive releases."""
+    """Packets of other releases."""
 
-    @pytest.mark.parametrize(
-        ("version", "expected"),
-        [
-            (1, [100, ["a"], [["b"], ["c"]]]),
-            (2, [100, ["a"], [["b"], ["c"]], ["d"], 8]),
-            (3, [100, ["a", 1], [["b", 2], ["c", 5]], ["d", 4], 8]),
-        ],
-    )
-    def test_what_a_version_lacks_is_left_out(self, version: int, expected: list[object]) -> None:
-        """A message has exactly the fields of its version, at every depth."""
-        assert expected == msgpack.unpackb(WIRES[version].current.encode_message(FULL))
-        assert expected == msgpack.unpackb(WIRES[version + 1].previous.encode_message(FULL))
-
-    def test_the_version_before_has_the_same_bytes(self) -> None:
-        """A release encodes the previous wire version exactly as the previous release did."""
-        for version in (2, 3, 4):
-            newer, older = WIRES[version].previous, WIRES[version - 1].current
-
-            assert older.encode_packet(HERE, [FULL, PING]) == newer.encode_packet(HERE, [FULL, PING])
-
-    def test_a_missing_message_is_left_out(self) -> None:
-        """A message encodes to no bytes in a version that does not have it."""
-        wire = WIRES[3]
-
-        assert wire.previous.encode_message(FRESH) == b""
-        assert wire.previous.encoded_size(FRESH) == 0
-        assert (HERE, (PING,)) == wire.decode_packet(wire.previous.encode_packet(HERE, [FRESH, PING]))
-        assert (HERE, (FRESH, PING)) == wire.decode_packet(wire.current.encode_packet(HERE, [FRESH, PING]))
-
-    def test_missing_fields_of_a_version_have_defaults(self) -> None:
-        """
-        Fields that a version lacks get their defaults.
-
-        If they are present anyway, they are read, because the version byte may be damaged.
-        """
-        told: Any = WIRES[3].decode_packet(WIRES[2].current.encode_packet(HERE, [FULL]))[1]
-        later = packet(RAW_HEADER, [100, ["a", 1], [["b", 2]], ["d", 4], 8], version=2)
-
-        assert (Grown(Inside("a"), (Inside("b"), Inside("c")), Inside("d"), 8),) == told
-        told = WIRES[3].decode_packet(later)[1]
-        assert (Grown(Inside("a", 1), (Inside("b", 2),), Inside("d", 4), 8),) == told
-
-    def test_a_needed_field_is_not_left_out(self) -> None:
-        """A message is not sent in a version that lacks a field which it needs."""
-        schema = codec.Schema(
-            2, TABLES, {"Grown.perhaps": 2, "Grown.late": 2}, fields.flagged(Flag.NEEDED, Grown)
-        )
-        wire = codec.Wire(schema)
-        usual: Any = Grown(Inside("a"), (), Inside("d"))
-
-        assert wire.previous.encode_message(FULL) == b""
-        assert wire.current.encode_message(FULL)
-        assert wire.previous.encode_message(usual)
-
-    def test_versions_have_separate_caches(self) -> None:
-        """The bytes of one version are not used for another one."""
-        rumour = membership.Rumour(ME, HERE.endpoint, MemberState.ALIVE, 9)
-        wire = codec.Wire(codec.Schema(2, {4: membership.Rumour}, {"Rumour": 2}))
-        raw = [4, ["node-1", 1 << 60], ["192.0.2.1", 6784], 0, 9, ""]
-        for _ in range(2):
-            assert raw == msgpack.unpackb(wire.current.encode_message(rumour))
-            assert wire.previous.encode_message(rumour) == b""
-            assert (HERE, (rumour,)) == wire.decode_packet(packet(RAW_HEADER, raw, version=2))
-
-    @pytest.mark.parametrize(("ours", "theirs"), [(1, 2), (1, 3), (2, 3), (3, 1), (4, 1), (4, 2)])
-    def test_an_unsupported_version_has_a_sender(self, ours: int, theirs: int) -> None:
+    @pytest.mark.parametrize("theirs", [1, 4, 6])
+    def test_an_unsupported_version_has_a_sender(self, theirs: int) -> None:
         """A packet of an unsupported version is rejected, but its header can be read."""
         header = Header(bytes(8), ME, HERE.endpoint, theirs)
-        sent = WIRES[theirs].current.encode_packet(header, [FULL])
-        with pytest.raises(
-            codec.VersionError, match=f"^wire version {theirs} is not supported; this daemon supports"
-        ) as refused:
-            WIRES[ours].decode_packet(sent)
+        sent = bytes((theirs,)) + codec.encode_packet(header, [PING])[1:]
+        with pytest.raises(codec.VersionError, match=f"^wire version {theirs} is not supported") as refused:
+            codec.decode_packet(sent)
 
-        assert (ME, HERE.endpoint) == (refused.value.header.sender, refused.value.header.endpoint)
+        assert refused.value.header == header
 
-    def test_an_unsupported_version_without_a_header(self) -> None:
-        """A packet of an unsupported version without a header is rejected as malformed."""
-        for bad in (packet(5, version=9), packet(version=9), framed(b"\xc1", version=9)):
+    def test_a_damaged_packet_is_not_blamed_on_a_release(self) -> None:
+        """A packet without a header, or with a flipped version byte, is rejected as malformed."""
+        flipped = b"\x04" + codec.encode_packet(Header(bytes(8), ME, HERE.endpoint, 5), [PING])[1:]
+        for bad in (packet(5, version=9), packet(version=9), framed(b"\xc1", version=9), flipped):
             with pytest.raises(PeerError) as refused:
                 codec.decode_packet(bad)
 
             assert not isinstance(refused.value, codec.VersionError)
-
-    def test_new_fields_are_last(self) -> None:
-        """New fields come last, because the tables can only omit trailing fields with defaults."""
-        for since in ({"Grown.perhaps": 2}, {"Grown.many": 2, "Grown.perhaps": 2, "Grown.late": 2}):
-            with pytest.raises(AssertionError, match=r"Grown: .* must be last"):
-                codec.Wire(codec.Schema(2, {100: Grown}, since))
-
-    def test_the_marks_of_versions_are_correct(self) -> None:
-        """Each required field has a version, and no version is later than the current one."""
-        assert codec.SCHEMA.needed <= set(codec.SCHEMA.since)
-        assert all(1 < version <= codec.WIRE_VERSION for version in codec.SCHEMA.since.values())
 
 
 class TestHostilePackets:
@@ -821,17 +709,9 @@ class TestHostilePackets:
     @pytest.mark.slow
     @given(PACKETS, st.data())
     def test_flipped_packets(self, whole: bytes, data: st.DataObject) -> None:
-        """
-        A packet with a flipped bit is rejected, unless it only changes to the other supported version.
-
-        In that case it decodes to the same messages.
-        """
+        """A packet with a flipped bit is rejected."""
         content = bytearray(whole)
         content[data.draw(st.integers(0, len(content) - 1))] ^= 1 << data.draw(st.integers(0, 7))
-        is_peer_supported = codec.decode_packet(whole)[0].max_version == codec.WIRE_VERSION
-        if content[0] == codec.WIRE_VERSION - 1 and is_peer_supported:
-            assert codec.decode_packet(bytes(content)) == codec.decode_packet(whole)
-            return
         with pytest.raises(PeerError):
             codec.decode_packet(bytes(content))
 
@@ -1071,30 +951,12 @@ def _request(size: int, need: Need) -> transfer.SpaceRequest:
     return transfer.SpaceRequest(7, "pods", RingId("default", Family.V4), (), size, need)
 
 
-@pytest.mark.parametrize(
-    ("sent", "released", "received"),
-    [
-        (
-            _request(1, Need.HEADROOM),
-            "9a0707a4706f647392a764656661756c7404900200a0c2a0",
-            _request(1, Need.HEADROOM),
-        ),
-        (
-            _request(2, Need.REFILL),
-            "9a0707a4706f647392a764656661756c7404900100a0c2a0",
-            _request(1, Need.REFILL),
-        ),
-        (
-            transfer.SpaceRefusal(7, RefusalReason.NOT_SELECTED),
-            "940a0703c0",
-            transfer.SpaceRefusal(7, RefusalReason.NOT_READY),
-        ),
-    ],
-)
-def test_headroom_keeps_its_released_encoding(sent: Message, released: str, received: Message) -> None:
-    """Requests and refusals of headroom have the fields of 0.9.0, and no refill is mistaken for one."""
+def test_headroom_is_understood_in_the_form_of_0_12() -> None:
+    """That release asks for headroom with a refill of two addresses, so no real refill has that size."""
     header = Header(bytes(8), Peer("a", 1), Endpoint("a", 1), codec.WIRE_VERSION)
+    released = bytes.fromhex("9a0707a4706f647392a764656661756c7404900200a0c2a0")
+    entries = [codec.encode_header(header), released, codec.encode_message(_request(2, Need.REFILL))]
 
-    fields = msgpack.unpackb(bytes.fromhex(released))
-    assert msgpack.unpackb(codec.encode_message(sent))[: len(fields)] == fields
-    assert codec.decode_packet(codec.encode_packet(header, [sent])) == (header, (received,))
+    _, messages = codec.decode_content(codec.join_content(entries))
+
+    assert messages == (_request(1, Need.HEADROOM), _request(1, Need.REFILL))

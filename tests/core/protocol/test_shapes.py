@@ -1,4 +1,4 @@
-"""The encoding of messages does not change within a wire version."""
+"""The encoding of messages does not change by accident."""
 
 from __future__ import annotations
 
@@ -6,26 +6,16 @@ from enum import Enum
 from hashlib import blake2b
 from typing import Any, get_args, get_origin, get_type_hints
 
-from weaveipam.core.protocol.codec import SCHEMA, WIRE_VERSION
+from weaveipam.core.protocol.codec import _MESSAGES
 from weaveipam.core.protocol.fields import encoded_fields
-from weaveipam.core.protocol.messages.transfer import Need, RefusalReason
 
-SHAPES = {
-    1: "0ae1a28d6cee9564",
-    2: "11c941f6e7528f51",
-    3: "e54d3197e4d425d9",
-    4: "dc7b273ff3bbd598",
-    5: "84d25961c9a9d91c",
-}
+SHAPES = "35c52e296387b33a"
 """
-Digests of the messages' shapes, by version.
+The digest of the messages' shapes.
 
-When this test fails a message has changed. If the version has been in a release, raise `WIRE_VERSION`, mark
-what is new with it, and add a line here; otherwise put the new digest in place of the old one.
-Do the same for a last field that earlier releases may skip; docs/design/compatibility.md says which.
+When this test fails, a message has changed. Replace the digest if the change follows the rule in
+docs/design/compatibility.md.
 """
-NEVER_SENT = (Need.HEADROOM, RefusalReason.NOT_SELECTED)
-"""Values that the codec replaces with those of wire version 5."""
 
 
 def shape(hint: Any) -> str:
@@ -37,14 +27,14 @@ def shape(hint: Any) -> str:
     if not isinstance(hint, type) or hint.__module__ in {"builtins", "types"}:
         return str(hint)
     if issubclass(hint, Enum):
-        return f"{[member.value for member in hint if not any(member is it for it in NEVER_SENT)]}"
+        return f"{[member.value for member in hint]}"
     names = getattr(hint, "_fields", None) or [field.name for field in encoded_fields(hint)]
     hints = get_type_hints(hint)
     return f"({', '.join(shape(hints[name]) for name in names)})"
 
 
-def test_no_message_changes_within_a_version() -> None:
-    """No message changes within a wire version, or two releases would reject each other's packets."""
-    lines = [f"{tag} {shape(message)}" for tag, message in sorted(SCHEMA.messages.items())]
+def test_no_message_changes_unnoticed() -> None:
+    """A change to a message needs a review, because the previous release must still read it."""
+    lines = [f"{tag} {shape(message)}" for tag, message in sorted(_MESSAGES.items())]
 
-    assert SHAPES[WIRE_VERSION] == blake2b("\n".join(lines).encode(), digest_size=8).hexdigest()
+    assert SHAPES == blake2b("\n".join(lines).encode(), digest_size=8).hexdigest()

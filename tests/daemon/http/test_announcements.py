@@ -30,10 +30,9 @@ async def asker() -> AsyncIterator[Any]:
         yield made
 
 
-@pytest.mark.parametrize("links", ["none", "10.0.0.0/24,fd00::/64;10.1.0.0/24"])
-async def test_there_are_no_services(asker: Any, links: str) -> None:
+async def test_there_are_no_services(asker: Any) -> None:
     """Without Kubernetes, the response lists no addresses, explains why, and never changes."""
-    first = await (await asker.get(PATH, params={"links": links})).json()
+    first = await (await asker.get(PATH)).json()
     second = await (await asker.get(PATH, params={"after": first["version"], "wait": "0.01"})).json()
 
     assert ([], True, True) == (first["addresses"], first["known"], "--kubernetes" in first["why"])
@@ -51,13 +50,6 @@ async def test_a_long_poll_ends_with_the_daemon(asker: Any) -> None:
     asker.app[EVENTS].ended = True
 
     assert (await (await waiting).json())["type"] == "not-ready"
-
-
-async def test_wrong_links(asker: Any) -> None:
-    """An invalid `links` parameter is rejected with an error that quotes its value."""
-    response = await asker.get(PATH, params={"links": "eth0"})
-
-    assert (400, True) == (response.status, "eth0" in (await response.json())["detail"])
 
 
 @pytest.mark.parametrize(

@@ -34,8 +34,6 @@ from weaveipam.core.protocol.requests.conflicts import (
     Conflicts,
     GetCheck,
     GetConflicts,
-    Resolution,
-    ResolveConflict,
 )
 from weaveipam.core.protocol.requests.membership import (
     DecisionProgress,
@@ -137,8 +135,6 @@ class Daemon:
                 return Conflicts((), (), ())
             case GetCheck() | GetReport():
                 return Check(())
-            case ResolveConflict():
-                return Resolution("decided")
             case GetLeaveProgress() | Leave() | Stay():
                 return LeaveProgress(PEER, "leaving", "waits", (), 1, 1, (), (), ())
         why = "" if self.ready else "waiting for seeds"
@@ -413,17 +409,6 @@ async def test_hanging_up_cancels_the_request(api: Api) -> None:
         await api.daemon.waiting.wait()
         asking.cancel()
         await api.daemon.cancelled.wait()
-
-
-async def test_a_conflict_is_resolved(api: Api) -> None:
-    """Resolving a conflict sends one request to the node, and the response contains the node's message."""
-    body = {"range": "10.0.0.8/29", "owner": "n2", "network": "blue"}
-    async with api.client.post(_url("/v1/conflicts/resolve"), json=body) as response:
-        document = await response.json()
-
-    first = parse_address("10.0.0.8")[1]
-    assert {"detail": "decided"} == document
-    assert [ResolveConflict(Family.V4, Range(first, first + 8), "n2", "blue")] == api.daemon.asked
 
 
 async def test_a_leave_is_begun_and_cancelled(api: Api) -> None:

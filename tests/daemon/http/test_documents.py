@@ -21,7 +21,6 @@ from weaveipam.core.protocol.requests.conflicts import (
     ForeignRange,
     KeyHolder,
     LentRange,
-    Resolution,
 )
 from weaveipam.core.protocol.requests.membership import (
     DecisionProgress,
@@ -137,7 +136,6 @@ STATUS = Status(
     conflicts=("a sentence",),
     version="0.1.0",
     sealed=True,
-    contested=6,
     foreign=7,
     unprotected=8,
     lent=9,
@@ -225,7 +223,6 @@ ANSWERS: list[tuple[Response, object]] = [
             "pending": 4,
             "outgoing": 5,
             "conflicts": ["a sentence"],
-            "contested": 6,
             "foreign": 7,
             "unadopted": 8,
             "lent": 9,
@@ -291,7 +288,6 @@ ANSWERS: list[tuple[Response, object]] = [
             (DuplicateUse(RING, NINE, HOLDER, HOLDER),),
         ),
         {
-            "contested": [],
             "foreign": [
                 {
                     **PLACE,
@@ -305,7 +301,6 @@ ANSWERS: list[tuple[Response, object]] = [
             "twice": [{**PLACE, "holders": [HOLDER_DOCUMENT, HOLDER_DOCUMENT]}],
         },
     ),
-    (Resolution("a sentence"), {"detail": "a sentence"}),
     (
         Check((Problem("pool-full", "It is full. Widen it.", "p"),)),
         [

@@ -73,7 +73,6 @@ async def test_a_first_request_is_answered_at_once(daemon: Daemon, client: aioht
         "name": "a",
         "state": "ready",
         "ready": True,
-        "older": [],
         "missing": [],
         "draining": [],
         "known": True,

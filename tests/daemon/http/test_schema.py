@@ -299,20 +299,3 @@ def test_a_release_names_a_key_or_an_address() -> None:
     for key, address in (("k", "::1"), (None, None)):
         with pytest.raises(RequestError):
             schema.release_request(key, address, None)
-
-
-@pytest.mark.parametrize(
-    ("document", "named"),
-    [
-        ({"range": "10.0.0.8"}, "owner"),
-        ({"owner": "n1"}, "range"),
-        ({"range": "10.0.0.9/29", "owner": "n1"}, "range"),
-        ({"range": "10.0.0.8", "owner": ""}, "owner"),
-        ({"range": "10.0.0.8", "owner": "n1", "network": 5}, "network"),
-        ({"range": "10.0.0.8", "owner": "n1", "force": True}, "force"),
-    ],
-)
-def test_a_wrong_resolution_is_refused_by_field(document: dict[str, object], named: str) -> None:
-    """An invalid conflict resolution is rejected with a message that names the field."""
-    with pytest.raises(RequestError, match=named):
-        schema.resolve_request(document)

@@ -45,4 +45,3 @@ def test_each_operation_is_closed_unless_it_is_opened(tmp_path: Path) -> None:
                 if scopes and method != "get":
                     assert scopes == ["allocate"]
                     assert re.match(r"/v1/(allocations|cluster/allocations|cluster/keys)", path)
-        assert outcome(clients["read"], "get", "/v1/announcements?links=none&") == "forbidden"

@@ -296,6 +296,9 @@ def test_what_is_in_git_is_what_runs(user: User) -> None:
 def load_previous_release(user: User) -> None:
     """Checks out the previous release as `previous`, and loads its image under the default name."""
     previous = check_out(PREVIOUS, user.checkout / "previous")
+    # Until the next release raises the version, both images would have the same name.
+    files = f"grep -rlF {__version__} deploy weaveipam/__init__.py"
+    user.run(f"cd previous; {files} | xargs -r sed -i s/{__version__}/0.12.99/g")
     archive = user.checkout / "previous.tar"
     subprocess.run([sys.executable, "-c", _SAVE_IMAGE, archive], cwd=previous, check=True)
     for node in user.nodes:

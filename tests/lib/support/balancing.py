@@ -26,7 +26,7 @@ from weaveipam.kube.client import (
     Object,
 )
 from weaveipam.kube.objects import condition_of
-from weaveipam.kube.service_status import LABEL, SERVICES, SETTINGS, announced_by
+from weaveipam.kube.service_status import ANNOTATION, SERVICES, SETTINGS, announced_by
 
 
 def addresses_of(item: Object) -> list[str]:
@@ -66,12 +66,12 @@ class ServiceCluster(ClaimCluster):
         await self.change(SERVICES, name, metadata=about)
 
     async def served(self, name: str, *expected: str) -> Object:
-        """Waits until a Service's status, announcements and label reflect exactly these addresses."""
+        """Waits until a Service's status, announcements and annotation reflect exactly these addresses."""
 
         def has(item: Object) -> bool:
             announced = [entry.address for entry in announced_by(item)]
-            has_label = LABEL in item.get("metadata", {}).get("labels", {})
-            return addresses_of(item) == announced == list(expected) and has_label is bool(expected)
+            is_annotated = ANNOTATION in item.get("metadata", {}).get("annotations", {})
+            return addresses_of(item) == announced == list(expected) and (is_annotated or not expected)
 
         return await self.until(SERVICES, name, has)
 

@@ -39,7 +39,6 @@ from weaveipam.core.forming.formation import Formation
 from weaveipam.core.forming.rollback import RollbackWitness
 from weaveipam.core.forming.seeds import Seeds
 from weaveipam.core.gossip.members import Members
-from weaveipam.core.gossip.versions import Versions
 from weaveipam.core.node.anti_entropy import AntiEntropy
 from weaveipam.core.node.catch_up import CatchUp
 from weaveipam.core.protocol.kept_out import kept_out
@@ -172,16 +171,6 @@ DEFECTS = (
         Mutation(Space.release, "now + self._cooldown_s", "now"),
         caught_by="cooldown",
         seed=3,
-    ),
-    defect(
-        "downgrade-unnoticed",
-        "A peer that was downgraded is still sent messages of the newer version.",
-        Mutation(Versions.heard, "wire.previous", "self.codec_for(header.endpoint)"),
-        caught_by="convergence liveness claim",
-        seed=1,
-        scenario="rolling-upgrade",
-        nodes=3,
-        minutes=0.5,
     ),
     defect(
         "early-allocation-frees-again",

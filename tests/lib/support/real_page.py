@@ -16,7 +16,7 @@ from simulations.testbeds.hosts.relay import Relay
 from simulations.testbeds.installation import MANIFESTS, apply
 from weaveipam.kube.client import NAMESPACES, Client, ExistsError
 from weaveipam.kube.discovery import SLICES
-from weaveipam.kube.service_status import LABEL, SERVICES
+from weaveipam.kube.service_status import SERVICES
 
 
 @contextmanager
@@ -51,7 +51,7 @@ async def add_service(
     with suppress(ExistsError):
         await client.create(NAMESPACES, {"metadata": {"name": namespace}})
     endpoints = [{"addresses": [f"10.32.0.{place}"], "nodeName": node} for place, node in enumerate(nodes, 1)]
-    about = {"name": name, "labels": {LABEL: "true", "kubernetes.io/service-name": name}}
+    about = {"name": name, "labels": {"kubernetes.io/service-name": name}}
     slice_ = {"metadata": about, "addressType": "IPv4", "endpoints": endpoints}
     await client.create(SLICES[0], slice_, namespace)
     spec = {"type": "LoadBalancer", "selector": {"app": name}, "ports": [{"port": port}]}

@@ -24,17 +24,19 @@ RELEASE_0_5 = "01970ac9"
 RELEASE_0_6 = "3fd71f4c"
 """The commit of 0.6.0."""
 RELEASE_0_7 = "b724d73a"
-"""The commit of 0.7.0, the oldest release whose running daemons can share a cluster with this one."""
+"""The commit of 0.7.0."""
 RELEASE_0_8 = "8211c0cf"
 """The commit of 0.8.0."""
 RELEASE_0_9 = "ad510ba8"
 """The commit of 0.9.0."""
 RELEASE_0_10 = "3c75d53a"
 """The commit of 0.10.0."""
+RELEASE_0_11 = "3b809c4b"
+"""The commit of 0.11.0."""
 RELEASE_0_12 = "14985a9e"
 """The commit of 0.12.0, the last release whose allocations were durable only on request."""
-PREVIOUS = "3b809c4b"
-"""The commit of the previous release, 0.11.0."""
+PREVIOUS = RELEASE_0_12
+"""The only release whose daemons can share a cluster with this one."""
 
 
 def check_out(commit: str, directory: Path, *paths: str) -> Path:

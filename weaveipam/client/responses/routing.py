@@ -78,8 +78,6 @@ class RoutingView(TypedDict):
     """The ranges that a pending change removes from their pools, once nothing uses them."""
     members: list[MemberAddresses]
     """This daemon, and all members that own or use addresses of the pools."""
-    older: list[str]
-    """Always empty. Version 0.2.0 listed the members that ran 0.1.0 here."""
 
 
 class RoutingChanges(TypedDict):

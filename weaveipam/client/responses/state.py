@@ -5,7 +5,7 @@ Each address is owned by one daemon, which is normally also the daemon that allo
 in use on another daemon is *foreign* there, and *lent* from its owner's point of view.
 """
 
-from typing import Annotated, Any, NotRequired, TypedDict
+from typing import Annotated, NotRequired, TypedDict
 
 from weaveipam.client.responses.common import (
     DaemonState,
@@ -34,8 +34,6 @@ class Status(Identity, DaemonState):
     """The number of transfers that their receivers have not acknowledged yet."""
     conflicts: list[str]
     """Human-readable descriptions of up to 100 conflicts."""
-    contested: int
-    """Always 0, because an address can no longer have two owners. The field remains for compatibility."""
     foreign: int
     """The number of addresses that are in use here, but are owned by other daemons."""
     unadopted: int
@@ -135,21 +133,12 @@ class AddressesUsedTwice(Place):
 class Conflicts(TypedDict):
     """Duplicate IPs, and addresses that are in use on a daemon other than their owner."""
 
-    contested: list[dict[str, Any]]
-    """Always empty. Version 0.1.0 listed addresses with two owners here."""
     foreign: list[ForeignAddresses]
     """Addresses that are in use here, but are owned by other daemons."""
     lent: list[LentAddresses]
     """Addresses that this daemon owns, but that are in use on other daemons."""
     twice: list[AddressesUsedTwice]
     """Addresses that are allocated to two keys."""
-
-
-class Resolution(TypedDict):
-    """The owner of a range."""
-
-    detail: str
-    """A human-readable statement of who owns the range."""
 
 
 class Event(TypedDict):

@@ -71,7 +71,6 @@ def metadata_change(service: Service, plan: ServicePlan) -> Object:
         for key in filter(service.flag, RE_EVALUATE):
             del annotations[key]
     if plan.addresses:
-        labels[LABEL] = "true"
         annotations |= _annotations(service, plan)
     elif plan.wait and service.previous:
         # Keep the previous addresses, because a restored Service may arrive before its pool.

@@ -11,7 +11,7 @@ The argument `now` is always in seconds on the monotonic clock, and must never d
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from random import Random
 from typing import ClassVar, TypeAlias, assert_never
@@ -106,7 +106,6 @@ class Gossip:
         settings: The intervals and limits.
         rng: The only source of random numbers.
         now: The current time.
-        size: Returns how many bytes a message adds to a packet.
     """
 
     _PUSH: ClassVar[type[Push]] = Push
@@ -119,18 +118,15 @@ class Gossip:
         settings: GossipSettings,
         rng: Random,
         now: float,
-        *,
-        size: Callable[[Message], int] = codec.encoded_size,
     ) -> None:
         self.members = Members(me, endpoint, now)
         self._settings = settings
         self._rng = rng
-        self._size = size
         self._probe = FailureDetector(self.members, settings, rng, now)
         self.lateness = self._probe.lateness
-        self._rumours = Rumours(size)
+        self._rumours = Rumours(codec.encoded_size)
         room = DATAGRAM_BYTES_MAX - OVERHEAD_BYTES - codec.HEADER_BYTES_MAX
-        self._push = self._PUSH(settings, rng, size, room, now)
+        self._push = self._PUSH(settings, rng, codec.encoded_size, room, now)
         self.duplicates = DuplicateIdentity(self.members, rng)
         self.profiles = Profiles(self.members, settings, rng)
         self._last_burst_at = now - settings.rumour_interval_s
@@ -284,7 +280,7 @@ class Gossip:
         if not offered:
             return self._rumours.fill(budget_bytes, self._transmission_limit)
         messages: list[Message] = [*self._rumours.fill(budget_bytes // 2, self._transmission_limit)]
-        remaining_bytes = budget_bytes - sum(map(self._size, messages))
+        remaining_bytes = budget_bytes - sum(map(codec.encoded_size, messages))
         for ownership, size in offered:
             if size <= remaining_bytes:
                 remaining_bytes -= size

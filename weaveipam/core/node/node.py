@@ -95,7 +95,7 @@ from weaveipam.core.protocol.messages.voting import Prepare
 from weaveipam.core.protocol.records import Born, Identity, Leased, Record
 from weaveipam.core.protocol.requests import Reason, Refusal, Request
 from weaveipam.core.protocol.requests.allocation import Allocate, Collect, Release
-from weaveipam.core.protocol.requests.conflicts import Check, ReportPodMismatches, ResolveConflict
+from weaveipam.core.protocol.requests.conflicts import Check, ReportPodMismatches
 from weaveipam.core.protocol.requests.history import HistoryRead, ReadHistory
 from weaveipam.core.protocol.requests.membership import (
     GetDecisionProgress,
@@ -133,7 +133,6 @@ from weaveipam.core.settings import NodeSettings
 from weaveipam.core.state.audit import pod_problems
 from weaveipam.core.state.rings import combine
 from weaveipam.core.timers import Timed, Timer
-from weaveipam.core.transfer.conflicts import resolution
 from weaveipam.errors import PeerError
 
 MakeGossip: TypeAlias = Callable[..., Gossip]
@@ -169,10 +168,9 @@ class Node:
         machine: str | None = None,
     ) -> None:
         self.me = me
-        size = settings.wire.current.encoded_size  # no message is longer in the previous wire version
-        self._gossip = gossip = make_gossip(me, settings.endpoint, settings.gossip, rng, now, size=size)
+        self._gossip = gossip = make_gossip(me, settings.endpoint, settings.gossip, rng, now)
         self._security = security = PacketSecurity(settings.keyring, settings.session)
-        self._packets = packets = Packets(me, settings.endpoint, settings.wire, security, gossip)
+        self._packets = packets = Packets(me, settings.endpoint, security, gossip)
         members, process = gossip.members, gossip.duplicates.process
         self._manager = manager = AddressManager(me, settings.allocation, members, rng, process, self._advise)
         self._local, readiness = manager.local, manager.readiness
@@ -252,7 +250,7 @@ class Node:
         try:
             header, messages, key = self._packets.read(packet)
         except codec.VersionError as error:
-            return self._packets.handle_unsupported(error.header, now)
+            return self._packets.versions.reject(error.header, now)
         except PeerError as error:
             if is_key_mismatch(error):
                 self._formation.hear_undecrypted(source, now)
@@ -303,8 +301,6 @@ class Node:
                 steps = [*self._remote.deliver_history(request, now), Reply(request_id, request.history)]
             case ClaimsDone():
                 steps = [*self._remote.finish_claims(request, now), Reply(request_id, request.results)]
-            case ResolveConflict():
-                steps = [Reply(request_id, resolution(self._local, request))]
             case ReportPodMismatches():
                 self._local.vanished = request
                 steps = [Reply(request_id, Check(tuple(pod_problems(self._local))))]

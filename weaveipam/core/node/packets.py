@@ -1,5 +1,5 @@
 """
-Packs messages into as few packets as possible, in the receiver's protocol version, and decodes packets.
+Packs messages into as few packets as possible, and decodes packets.
 
 Small messages travel in datagrams, whose spare room is filled with gossip. Large ones travel on a stream. A
 configuration with many pools is encoded incrementally over several inputs, so that it does not stall the
@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator, Sequence
-from itertools import groupby
 
 from ring.ring import Peer
 from weaveipam.core.gossip.gossip import Gossip
@@ -18,8 +17,7 @@ from weaveipam.core.gossip.packet_security import PacketSecurity
 from weaveipam.core.gossip.seal import OVERHEAD_BYTES
 from weaveipam.core.gossip.versions import Versions
 from weaveipam.core.protocol import codec
-from weaveipam.core.protocol.codec import PacketCodec, Wire
-from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX, Channel, Report, Send
+from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX, Channel, Send
 from weaveipam.core.protocol.keyring import Key
 from weaveipam.core.protocol.messages import UNFORMED, Header, Message
 from weaveipam.core.protocol.messages.names import NameRequest
@@ -33,11 +31,7 @@ ENCODE_BATCH = 200
 UNFINISHED_MAX = 64
 """The most packets that can await incremental encoding. Further ones are dropped, and requested again."""
 BROADCASTS_MAX = 4
-"""
-The size of the cache for `Prepare`, `Accept` and `NameRequest`.
-
-Electors and other members get different messages, in two versions.
-"""
+"""The size of the cache for `Prepare`, `Accept` and `NameRequest`, which differ between receivers."""
 
 
 class Packets:
@@ -47,35 +41,27 @@ class Packets:
     Args:
         me: The identity of this daemon.
         endpoint: The endpoint at which other members reach this daemon.
-        wire: The protocol versions that this release supports.
         security: Encrypts and decrypts packets.
         gossip: Supplies the updates to piggyback on datagrams, once the node belongs to a cluster.
     """
 
-    def __init__(
-        self, me: Peer, endpoint: Endpoint, wire: Wire, security: PacketSecurity, gossip: Gossip
-    ) -> None:
+    def __init__(self, me: Peer, endpoint: Endpoint, security: PacketSecurity, gossip: Gossip) -> None:
         self._me = me
         self._endpoint = endpoint
-        self._wire = wire
         self._security = security
         self._gossip = gossip
-        self.versions = Versions(wire)
+        self.versions = Versions()
         self._cluster_id = UNFORMED
         self._unfinished: dict[tuple[Endpoint, int], Iterator[Sequence[Send] | None]] = {}
         """The incremental encoders in progress, by target and number of messages."""
-        self._broadcast_cache: deque[tuple[PacketCodec, Message, bytes]] = deque(maxlen=BROADCASTS_MAX)
-        """The most recently encoded messages of these kinds, each with its codec and its bytes."""
+        self._broadcast_cache: deque[tuple[Message, bytes]] = deque(maxlen=BROADCASTS_MAX)
+        """The most recently encoded messages of these kinds, each with its bytes."""
         self.set_cluster_id(UNFORMED)
 
     def set_cluster_id(self, cluster_id: bytes) -> None:
         """Sets the cluster ID in the header of all subsequent packets."""
         self._cluster_id = cluster_id
-        header = Header(cluster_id, self._me, self._endpoint, self._wire.current.version)
-        self._headers = {
-            packet_codec.version: packet_codec.encode_header(header)
-            for packet_codec in (self._wire.current, self._wire.previous)
-        }
+        self._header = codec.encode_header(Header(cluster_id, self._me, self._endpoint, codec.WIRE_VERSION))
         self._formed = cluster_id != UNFORMED
 
     def move(self, endpoint: Endpoint) -> None:
@@ -88,28 +74,20 @@ class Packets:
         Decrypts and decodes a packet, and returns its header, its messages and the key that encrypted it.
 
         Raises:
-            VersionError: This release does not support the packet's version. Call `handle_unsupported`.
+            VersionError: The sender has another wire version. Call `versions.reject`.
             PeerError: The bytes are not a valid packet. The exception contains a short reason.
         """
         content, key = self._security.open(packet)
-        header, messages = self._wire.decode_content(content)
-        if header.sender != self._me:
-            self.versions.heard(header)
+        header, messages = codec.decode_content(content)
+        self.versions.accept(header)
         return header, messages, key
-
-    def handle_unsupported(self, header: Header, now: float) -> tuple[Report | Send, ...]:
-        """Returns the reports and the reply, if any, for a packet with an unsupported version."""
-        should_reply, reports = self.versions.handle_unsupported(header, now)
-        return (*reports, *(self.sends(header.endpoint, ()) if should_reply else ()))
 
     def sends(self, target: Endpoint, messages: Sequence[Message], *, stream: bool = False) -> Iterator[Send]:
         """
         Yields the packets for messages to one target, in order. Without messages, yields an empty datagram.
 
-        If the receiver is known to use the older protocol version, messages that do not exist in that version
-        are omitted. If its version is unknown, such messages are sent in this daemon's version, in separate
-        packets. If the messages include a large configuration, nothing is yielded, and `send_unfinished`
-        returns the packet later.
+        If the messages include a large configuration, nothing is yielded, and `send_unfinished` returns the
+        packet later.
 
         Args:
             target: The receiver.
@@ -122,20 +100,9 @@ class Packets:
                     (target, len(messages)), self._encode_incrementally(target, messages)
                 )
             return
-        packet_codec, current_codec = self.versions.codec_for(target), self._wire.current
-        entries = [self._encode(packet_codec, message) for message in messages]
-        if all(entries) or self.versions.is_known(target):
-            yield from self._pack(target, packet_codec, list(filter(None, entries)), stream=stream)
-            return
-        # The receiver's version is unknown. Messages that the older version lacks, whose entry is empty, go
-        # into separate packets in this daemon's version.
-        for is_new, group in groupby(zip(messages, entries, strict=True), lambda pair: not pair[1]):
-            encoded = [entry or current_codec.encode_message(message) for message, entry in group]
-            yield from self._pack(
-                target, current_codec if is_new else packet_codec, list(filter(None, encoded)), stream=stream
-            )
+        yield from self._pack(target, [*map(self._encode, messages)], stream=stream)
 
-    def _encode(self, packet_codec: PacketCodec, message: Message) -> bytes:
+    def _encode(self, message: Message) -> bytes:
         """
         Encodes a message, with a cache for the large ones that several members get.
 
@@ -143,14 +110,14 @@ class Packets:
         the same records to every elector.
         """
         if type(message) not in {Prepare, Accept, NameRequest}:
-            return packet_codec.encode_message(message)
+            return codec.encode_message(message)
         # The cache is not a dict, because hashing would read the whole message, whereas `==` skips the parts
         # that are identical objects.
-        for cached_codec, cached_message, entry in self._broadcast_cache:
-            if cached_codec is packet_codec and cached_message == message:
+        for cached_message, entry in self._broadcast_cache:
+            if cached_message == message:
                 return entry
-        entry = packet_codec.encode_message(message)
-        self._broadcast_cache.appendleft((packet_codec, message, entry))
+        entry = codec.encode_message(message)
+        self._broadcast_cache.appendleft((message, entry))
         return entry
 
     @property
@@ -170,50 +137,46 @@ class Packets:
         self, target: Endpoint, messages: Sequence[Message]
     ) -> Iterator[Sequence[Send] | None]:
         """Encodes a large packet incrementally. Yields None after each increment, and finally the packet."""
-        packet_codec, entries = self.versions.codec_for(target), []
+        entries = []
         for count, message in enumerate(messages, 1):
             if isinstance(message, ConfigShare):
-                entries.append((yield from packet_codec.encode_incrementally(message, ENCODE_BATCH)))
+                entries.append((yield from codec.encode_incrementally(message, ENCODE_BATCH)))
             else:
-                entries.append(packet_codec.encode_message(message))
+                entries.append(codec.encode_message(message))
             if count % ENCODE_BATCH == 0 or len(entries[-1]) > BULK_BYTES:
                 yield None
-        yield [*self._pack(target, packet_codec, list(filter(None, entries)), stream=True)]
+        yield [*self._pack(target, entries, stream=True)]
 
-    def _pack(
-        self, target: Endpoint, packet_codec: PacketCodec, entries: list[bytes], *, stream: bool
-    ) -> Iterator[Send]:
-        """Yields the packets for messages that are already encoded in one protocol version."""
+    def _pack(self, target: Endpoint, entries: list[bytes], *, stream: bool) -> Iterator[Send]:
+        """Yields the packets for messages that are already encoded."""
         if stream or sum(map(len, entries)) > BULK_BYTES:
             if entries:
                 # No legitimate request needs more than one packet. Anything that is truncated here is
                 # repaired by a later comparison.
-                yield self._packet(target, packet_codec, entries[: codec.MESSAGES_MAX], Channel.STREAM)
+                yield self._packet(target, entries[: codec.MESSAGES_MAX], Channel.STREAM)
             return
         batch: list[bytes] = []
         for entry in entries:
-            if batch and self._room(packet_codec, batch) < len(entry):
-                yield self._datagram(target, packet_codec, batch)
+            if batch and self._room(batch) < len(entry):
+                yield self._datagram(target, batch)
                 batch = []
             batch.append(entry)
-        yield self._datagram(target, packet_codec, batch)
+        yield self._datagram(target, batch)
 
-    def _datagram(self, target: Endpoint, packet_codec: PacketCodec, entries: list[bytes]) -> Send:
+    def _datagram(self, target: Endpoint, entries: list[bytes]) -> Send:
         """Builds a datagram and fills its spare room with gossip, or uses a stream if it is too long."""
-        room = self._room(packet_codec, entries)
+        room = self._room(entries)
         if room < 0:
-            return self._packet(target, packet_codec, entries, Channel.STREAM)
+            return self._packet(target, entries, Channel.STREAM)
         if self._formed:
-            entries += filter(None, map(packet_codec.encode_message, self._gossip.piggyback(room)))
-        return self._packet(target, packet_codec, entries, Channel.DATAGRAM)
+            entries += map(codec.encode_message, self._gossip.piggyback(room))
+        return self._packet(target, entries, Channel.DATAGRAM)
 
-    def _room(self, packet_codec: PacketCodec, entries: list[bytes]) -> int:
+    def _room(self, entries: list[bytes]) -> int:
         """Returns the bytes left in a datagram with these messages, which is negative if they do not fit."""
-        overhead_bytes = OVERHEAD_BYTES + codec.FRAME_BYTES + len(self._headers[packet_codec.version])
+        overhead_bytes = OVERHEAD_BYTES + codec.FRAME_BYTES + len(self._header)
         return DATAGRAM_BYTES_MAX - overhead_bytes - sum(map(len, entries))
 
-    def _packet(
-        self, target: Endpoint, packet_codec: PacketCodec, entries: Sequence[bytes], channel: Channel
-    ) -> Send:
-        content = packet_codec.join_content([self._headers[packet_codec.version], *entries])
+    def _packet(self, target: Endpoint, entries: Sequence[bytes], channel: Channel) -> Send:
+        content = codec.join_content([self._header, *entries])
         return Send(target, self._security.seal(content, stream=channel is Channel.STREAM), channel)

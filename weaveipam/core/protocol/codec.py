@@ -6,28 +6,15 @@ each message is `[tag, field, ...]`. An unencrypted packet also has a four-byte 
 byte. A record is a version byte, an eight-byte digest, and the msgpack array `[tag, field, ...]`. Both
 formats use only arrays, integers, strings, bytes, booleans and None. Maps and extension types are rejected.
 
-Two releases run side by side during a rolling upgrade, so each release supports two wire versions. A
-`PacketCodec` handles one version, and a `Wire` holds the codecs for the current and the previous one. The
-codec for the previous version omits all newer messages and fields. To change a message, increment
-`WIRE_VERSION` and follow these rules:
-
-- Give a new message a new tag, and set its `SINCE` to the new version.
-- Append a new field to its class, with a default and a `Since` annotation.
-- If a value would change its meaning without the new field, also annotate the field with `Flag.NEEDED`. A
-  message that contains such a value is then never sent in the previous version.
-- Annotate new fields in a `ClusterGenesis` with `Flag.UNHASHED`.
-- Never change the framing or the header, except by appending fields to the header.
-
-To change a record, append a field with a default. That default must never change, because trailing fields
-that have their defaults are not written. List a new kind of record in `OPTIONAL_KINDS`. For any other change
-that the previous release cannot read, first ship a release that reads the new format, and start writing it in
-the release after that. Users can then always downgrade by one release.
+Two consecutive releases share a cluster, and open each other's stores. One rule keeps that true: add new tags
+and trailing fields with defaults, which the previous release skips. For any other change, read the new form
+in one release, and write it in the next. docs/design/compatibility.md has the details.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from functools import cache, lru_cache
 from hashlib import blake2b
 from itertools import pairwise
@@ -43,13 +30,12 @@ from weaveipam.core.protocol.effects import STREAM_BYTES_MAX
 from weaveipam.core.protocol.field_flags import Flag
 from weaveipam.core.protocol.fields import (
     ENTRIES_MAX,
+    FULL,
     U64_MAX,
     Codec,
     Style,
-    UnencodableError,
     codec_of,
     flagged,
-    versions_of,
 )
 from weaveipam.core.protocol.messages import (
     Header,
@@ -73,16 +59,9 @@ from weaveipam.errors import OtherReleaseError, PeerError, StorageError
 
 WIRE_VERSION = 5
 """
-The current wire version, which is the first byte of a packet's content.
+The first byte of a packet's content. A packet with another version is rejected.
 
-It must stay below 128, because `gossip.seal` uses the high bit to identify encrypted packets. Only this
-version and the previous one can be read.
-"""
-PEER_VERSION_MIN = 5
-"""
-The wire version of 0.7.0. A peer that supports only lower versions is rejected, so none of them is written.
-
-COMPAT(0.7.0, running): that release writes version 4 until it has heard from a peer, so that is still read.
+It must stay below 128, because `gossip.seal` uses the high bit to identify encrypted packets.
 """
 
 CHECKSUM_BYTES = 4
@@ -177,7 +156,7 @@ _MESSAGES: Mapping[int, type] = {
 """
 The message classes by tag. A tag is never reused for another message.
 
-Tags 20 to 23, 35 to 39 and 60 were used in wire version 1.
+Tags 20 to 23, 35 to 39 and 60 are retired.
 """
 
 _RECORDS: Mapping[int, type] = {
@@ -236,46 +215,22 @@ set or removed from it.
 
 
 def _index_by_tag(classes: Mapping[int, type], style: Style) -> tuple[dict[type, int], dict[int, Codec]]:
-    """Returns tags by class and codecs by tag, skipping the classes in `style.omitted`."""
-    classes_by_tag = {tag: cls for tag, cls in classes.items() if cls.__name__ not in style.omitted}
-    return {cls: tag for tag, cls in classes_by_tag.items()}, {
-        tag: codec_of(cls, style) for tag, cls in classes_by_tag.items()
-    }
+    """Returns the tags by class, and the codecs by tag."""
+    tags = {cls: tag for tag, cls in classes.items()}
+    return tags, {tag: codec_of(cls, style) for tag, cls in classes.items()}
 
 
 assert set(_MESSAGES.values()) == set(get_args(Message)), "every message has a tag"
 assert set(_RECORDS.values()) == set(get_args(Record)), "every record has a tag"
+_MESSAGE_TAGS, _MESSAGE_CODECS = _index_by_tag(_MESSAGES, FULL)
 _RECORD_TAGS, _RECORD_CODECS = _index_by_tag(_RECORDS, Style(omits_defaults=True))
 
-
 _HEADROOM_SIZE = 2
-"""The size that marks a refill as a request for headroom on the wire."""
+"""COMPAT(0.12.0, running): that release sends a request for headroom as a refill of this size."""
 
 
-def _to_wire(message: Message) -> Message:
-    """
-    Replaces the values that wire version 5 lacks.
-
-    COMPAT(0.9.0, running): that release cannot read `Need.HEADROOM` or `RefusalReason.NOT_SELECTED`.
-    """
-    if type(message) is transfer.SpaceRequest:
-        if message.need is transfer.Need.HEADROOM:
-            return replace(message, need=transfer.Need.REFILL, size=_HEADROOM_SIZE)
-        if (message.need, message.size) == (transfer.Need.REFILL, _HEADROOM_SIZE):
-            return replace(message, size=1)  # the donor prefers a whole block of two anyway
-    if type(message) is transfer.SpaceRefusal and message.reason is transfer.RefusalReason.NOT_SELECTED:
-        # With `NONE_FREE`, the requester would count the donor among the nodes that share the pool.
-        return replace(message, reason=transfer.RefusalReason.NOT_READY)
-    return message
-
-
-def _from_wire(message: Message) -> Message:
-    """Restores a request for headroom that `_to_wire` has encoded as a refill."""
-    if type(message) is not transfer.SpaceRequest:
-        return message
-    if (message.need, message.size) == (transfer.Need.REFILL, _HEADROOM_SIZE):
-        return replace(message, need=transfer.Need.HEADROOM, size=1)
-    return message
+def _has_headroom_size(request: transfer.SpaceRequest) -> bool:
+    return request.need is transfer.Need.REFILL and request.size == _HEADROOM_SIZE
 
 
 def _pack(value: Any) -> bytes:
@@ -298,200 +253,143 @@ def _unpack(packed: bytes | memoryview) -> tuple[Any, ...]:
     return raw
 
 
-@dataclass(frozen=True, slots=True, eq=False)
-class Schema:
-    """The messages of a release. Daemons use `SCHEMA`, and upgrade simulations create other schemas."""
-
-    version: int = WIRE_VERSION
-    """The release's wire version, from 1 to 127."""
-    messages: Mapping[int, type] = field(default_factory=lambda: _MESSAGES)
-    """The message classes by tag. Tags are below 128, and are never reused for another class."""
-    since: Mapping[str, int] = field(default_factory=lambda: versions_of(Header, *_MESSAGES.values()))
-    """The version that introduced each new message or field, by name (`Grant`, `Peer.name`)."""
-    needed: frozenset[str] = field(default_factory=lambda: flagged(Flag.NEEDED, *_MESSAGES.values()))
-    """The fields with `Flag.NEEDED`, as `Class.field`."""
-
-    def newer_than(self, version: int) -> frozenset[str]:
-        """Returns the names of the messages and fields that were introduced after `version`."""
-        return frozenset(name for name, since in self.since.items() if since > version)
-
-
 class VersionError(PeerError):
-    """A packet has an unsupported wire version. Its header is still readable, and is in `header`."""
+    """A packet comes from a release with another wire version. Its readable header is in `header`."""
 
     def __init__(self, why: str, header: Header) -> None:
         super().__init__(why)
         self.header = header
 
 
-class PacketCodec:
-    """Encodes and decodes packets in one wire version."""
-
-    def __init__(self, schema: Schema, version: int) -> None:
-        omitted_names = schema.newer_than(version)
-        style = Style(omitted_names, needed=omitted_names & schema.needed)
-        self.version = version
-        self._version_byte = bytes((version,))
-        self._tags, self._codecs = _index_by_tag(schema.messages, style)
-        self._header = codec_of(Header, style)
-        self._pool = codec_of(Pool, style)
-        self._cached_encoders = {cls: lru_cache(size)(self._encode) for cls, size in _CACHED_MAX.items()}
-        self._cached_decoders = {
-            bytes((tag,)): lru_cache(_CACHED_MAX[cls])(self._decode)
-            for tag, cls in _MESSAGES.items()
-            if cls in _CACHED_MAX
-        }
-        self._decode_header = lru_cache(_CACHED_MEMBERS_MAX)(self.decode_header)
-
-    def encode_message(self, message: Message) -> bytes:
-        """
-        Encodes a single message. The result does not depend on the rest of the packet.
-
-        The result is empty if this version lacks the message, or lacks a `Flag.NEEDED` field that the message
-        uses. It is never longer than in a later version.
-
-        Raises:
-            ValueError: A field is outside its limits.
-        """
-        if type(message) is Rumour or (type(message) is Ownership and len(message.runs) == 1):
-            return self._cached_encoders[type(message)](message)
-        return self._encode(message)
-
-    def encode_incrementally(self, message: voting.ConfigShare, count: int) -> Generator[None, None, bytes]:
-        """Encodes a `ConfigShare` like `encode_message`, but yields after every `count` pools."""
-        tag, pools, config = self._tags[type(message)], list[Any](), message.config
-        for start in range(0, len(config.pools), count):
-            pools += map(self._pool.encode, config.pools[start : start + count])
-            yield
-        # Encode the rest of the message without pools, and splice the encoded pools into the configuration.
-        head, *rest = self._codecs[tag].encode(replace(message, config=replace(config, pools=())))
-        number, electors, _, *others = head
-        return _pack([tag, (number, electors, pools, *others), *rest])
-
-    def encoded_size(self, message: Message) -> int:
-        """Returns the size of the encoded message in bytes."""
-        return len(self.encode_message(message))
-
-    def encode_header(self, header: Header) -> bytes:
-        """
-        Encodes a header, which is the first entry of a packet.
-
-        Raises:
-            ValueError: A field is outside its limits.
-        """
-        return _pack(self._header.encode(header))
-
-    def encode_content(self, header: Header, messages: Sequence[Message]) -> bytes:
-        """
-        Encodes a header and messages as a packet's content. The result may be too long for a channel.
-
-        Raises:
-            ValueError: A field is outside its limits, or there are more than `MESSAGES_MAX` messages.
-        """
-        if len(messages) > MESSAGES_MAX:
-            raise ValueError(f"more than {MESSAGES_MAX} messages")
-        return self.join_content(
-            [self.encode_header(header), *filter(None, map(self.encode_message, messages))]
-        )
-
-    def encode_packet(self, header: Header, messages: Sequence[Message]) -> bytes:
-        """Encodes a header and messages as an unencrypted packet."""
-        return plain_packet(self.encode_content(header, messages))
-
-    def join_content(self, entries: Sequence[bytes]) -> bytes:
-        """Joins an encoded header and encoded messages into a packet's content, adding `FRAME_BYTES`."""
-        # Always use msgpack's two-byte array length, so that a message adds the same size to every packet.
-        return b"".join((self._version_byte, b"\xdc", len(entries).to_bytes(2, "big"), *entries))
-
-    def decode_entries(self, entries: Sequence[bytes]) -> tuple[Header, tuple[Message, ...]]:
-        """
-        Decodes a packet's entries into its header and messages. Messages with unknown tags are skipped.
-
-        Raises:
-            ValueError, msgpack.UnpackException: An entry is malformed.
-        """
-        first, *rest = entries
-        header = self._decode_header(first)
-        messages = []
-        for entry in rest:
-            # A message starts with a one-byte array header, so its tag is the second byte.
-            cached = self._cached_decoders.get(entry[1:2])
-            message = cached(entry) if cached and len(entry) <= _CACHED_BYTES_MAX else self._decode(entry)
-            if message is not None:
-                messages.append(message)
-        return header, tuple(messages)
-
-    def decode_header(self, entry: bytes) -> Header:
-        """
-        Decodes the header of a packet, whatever the packet's version.
-
-        Raises:
-            ValueError, msgpack.UnpackException: The header is malformed.
-        """
-        header: Header = self._header.decode(_unpack(entry))
-        return header
-
-    def _encode(self, message: Message) -> bytes:
-        tag = self._tags.get(type(message))
-        if tag is None:
-            return b""
-        try:
-            return _pack([tag, *self._codecs[tag].encode(_to_wire(message))])
-        except UnencodableError:
-            return b""
-
-    def _decode(self, entry: bytes) -> Message | None:
-        """Decodes a message. Returns None if its tag is unknown."""
-        tag, *fields = _unpack(entry)
-        if type(tag) is not int:
-            raise ValueError("a message is not an array with a tag")
-        codec = self._codecs.get(tag)
-        return None if codec is None else _from_wire(codec.decode(tuple(fields)))
+def _encode(message: Message) -> bytes:
+    if type(message) is transfer.SpaceRequest and _has_headroom_size(message):
+        message = replace(message, size=1)  # the donor prefers a whole block of two anyway
+    tag = _MESSAGE_TAGS[type(message)]
+    return _pack([tag, *_MESSAGE_CODECS[tag].encode(message)])
 
 
-class Wire:
-    """The two wire versions that a release supports: its own and the previous one."""
+def _decode(entry: bytes) -> Message | None:
+    """Decodes a message. Returns None if its tag is unknown."""
+    tag, *fields = _unpack(entry)
+    if type(tag) is not int:
+        raise ValueError("a message is not an array with a tag")
+    if tag not in _MESSAGE_CODECS:
+        return None
+    message: Message = _MESSAGE_CODECS[tag].decode(tuple(fields))
+    if type(message) is transfer.SpaceRequest and _has_headroom_size(message):
+        return replace(message, need=transfer.Need.HEADROOM, size=1)
+    return message
 
-    def __init__(self, schema: Schema) -> None:
-        self.current = PacketCodec(schema, schema.version)
-        """The current version, for peers that are known to support it."""
-        is_oldest = schema.version in {1, PEER_VERSION_MIN}
-        self.previous = self.current if is_oldest else PacketCodec(schema, schema.version - 1)
-        """The previous version (if it is supported), for all other peers."""
-        self._versions = sorted({self.previous.version, self.current.version})
 
-    def decode_packet(self, packet: bytes) -> tuple[Header, tuple[Message, ...]]:
-        """Verifies the checksum of an unencrypted packet, and decodes it like `decode_content`."""
-        return self.decode_content(plain_content(packet))
+_CACHED_ENCODERS = {cls: lru_cache(size)(_encode) for cls, size in _CACHED_MAX.items()}
+_CACHED_DECODERS = {
+    bytes((_MESSAGE_TAGS[cls],)): lru_cache(size)(_decode) for cls, size in _CACHED_MAX.items()
+}
 
-    def decode_content(self, content: bytes) -> tuple[Header, tuple[Message, ...]]:
-        """
-        Decodes a packet's content into its header and messages. Messages with unknown tags are skipped.
 
-        The time is linear in the size of the content, even for malicious input. Memory use is at most a few
-        hundred times that size.
+def encode_message(message: Message) -> bytes:
+    """
+    Encodes a single message. The result does not depend on the rest of the packet.
 
-        Raises:
-            VersionError: The wire version is not supported.
-            PeerError: The content is malformed.
-        """
-        if not 1 < len(content) <= STREAM_BYTES_MAX:
-            raise PeerError(f"packet of {len(content)} bytes")
-        try:
-            entries = _split_entries(content[1:])
-            if content[0] in self._versions:
-                # Decode both versions with the current dialect. The checksum does not cover the version byte,
-                # so a flipped bit there must not cause fields to be dropped.
-                return self.current.decode_entries(entries)
-            header = self.current.decode_header(entries[0])
-            if content[0] == self.current.version - 1 and header.max_version in self._versions:
-                return self.current.decode_entries(entries)
-        except (ValueError, msgpack.UnpackException) as error:
-            raise PeerError(f"malformed packet: {error}") from error
-        supported = " and ".join(map(str, self._versions))
-        raise VersionError(
-            f"wire version {content[0]} is not supported; this daemon supports {supported}", header
-        )
+    Raises:
+        ValueError: A field is outside its limits.
+    """
+    if type(message) is Rumour or (type(message) is Ownership and len(message.runs) == 1):
+        return _CACHED_ENCODERS[type(message)](message)
+    return _encode(message)
+
+
+def encode_incrementally(message: voting.ConfigShare, count: int) -> Generator[None, None, bytes]:
+    """Encodes a `ConfigShare` like `encode_message`, but yields after every `count` pools."""
+    tag, pools, config = _MESSAGE_TAGS[type(message)], list[Any](), message.config
+    for start in range(0, len(config.pools), count):
+        pools += map(codec_of(Pool).encode, config.pools[start : start + count])
+        yield
+    # Encode the rest of the message without pools, and splice the encoded pools into the configuration.
+    head, *rest = _MESSAGE_CODECS[tag].encode(replace(message, config=replace(config, pools=())))
+    number, electors, _, *others = head
+    return _pack([tag, (number, electors, pools, *others), *rest])
+
+
+def encoded_size(message: Message) -> int:
+    """Returns the size of the encoded message in bytes."""
+    return len(encode_message(message))
+
+
+def encode_header(header: Header) -> bytes:
+    """Encodes a header, which is the first entry of a packet. Raises ValueError if a field is invalid."""
+    return _pack(codec_of(Header).encode(header))
+
+
+@lru_cache(_CACHED_MEMBERS_MAX)
+def _decode_header(entry: bytes) -> Header:
+    header: Header = codec_of(Header).decode(_unpack(entry))
+    return header
+
+
+def join_content(entries: Sequence[bytes]) -> bytes:
+    """Joins an encoded header and encoded messages into a packet's content, adding `FRAME_BYTES`."""
+    # Always use msgpack's two-byte array length, so that a message adds the same size to every packet.
+    return b"".join((bytes((WIRE_VERSION, 0xDC)), len(entries).to_bytes(2, "big"), *entries))
+
+
+def encode_content(header: Header, messages: Sequence[Message]) -> bytes:
+    """
+    Encodes a header and messages as a packet's content. The result may be too long for a channel.
+
+    Raises:
+        ValueError: A field is outside its limits, or there are more than `MESSAGES_MAX` messages.
+    """
+    if len(messages) > MESSAGES_MAX:
+        raise ValueError(f"more than {MESSAGES_MAX} messages")
+    return join_content([encode_header(header), *map(encode_message, messages)])
+
+
+def decode_content(content: bytes) -> tuple[Header, tuple[Message, ...]]:
+    """
+    Decodes a packet's content into its header and messages. Messages with unknown tags are skipped.
+
+    The time is linear in the size of the content, even for malicious input. Memory use is at most a few
+    hundred times that size.
+
+    Raises:
+        VersionError: The sender has another wire version.
+        PeerError: The content is malformed.
+    """
+    if not 1 < len(content) <= STREAM_BYTES_MAX:
+        raise PeerError(f"packet of {len(content)} bytes")
+    try:
+        first, *entries = _split_entries(content[1:])
+        header = _decode_header(first)
+        if content[0] == WIRE_VERSION:
+            return header, _decode_messages(entries)
+    except (ValueError, msgpack.UnpackException) as error:
+        raise PeerError(f"malformed packet: {error}") from error
+    why = f"wire version {content[0]} is not supported; this daemon supports {WIRE_VERSION}"
+    if header.max_version == WIRE_VERSION:  # the checksum does not cover the version byte
+        raise PeerError(why)
+    raise VersionError(why, header)
+
+
+def _decode_messages(entries: Sequence[bytes]) -> tuple[Message, ...]:
+    messages = []
+    for entry in entries:
+        # A message starts with a one-byte array header, so its tag is the second byte.
+        cached = _CACHED_DECODERS.get(entry[1:2])
+        message = cached(entry) if cached and len(entry) <= _CACHED_BYTES_MAX else _decode(entry)
+        if message is not None:
+            messages.append(message)
+    return tuple(messages)
+
+
+def encode_packet(header: Header, messages: Sequence[Message]) -> bytes:
+    """Encodes a header and messages as an unencrypted packet."""
+    return plain_packet(encode_content(header, messages))
+
+
+def decode_packet(packet: bytes) -> tuple[Header, tuple[Message, ...]]:
+    """Verifies the checksum of an unencrypted packet, and decodes it like `decode_content`."""
+    return decode_content(plain_content(packet))
 
 
 def plain_packet(content: bytes) -> bytes:
@@ -538,15 +436,6 @@ def _split_entries(body: bytes) -> list[bytes]:
     return [body[start:stop] for start, stop in pairwise(ends)]
 
 
-SCHEMA = Schema()
-"""The messages of this release."""
-WIRE = Wire(SCHEMA)
-encode_message = WIRE.current.encode_message
-encoded_size = WIRE.current.encoded_size
-encode_packet = WIRE.current.encode_packet
-encode_content = WIRE.current.encode_content
-decode_packet = WIRE.decode_packet
-decode_content = WIRE.decode_content
 _GENESIS_CODEC = codec_of(ClusterGenesis, Style(flagged(Flag.UNHASHED, ClusterGenesis)))
 _COMPARISON_STYLE = Style(flagged(Flag.UNCOMPARED, Pool), omits_defaults=True)
 
@@ -662,7 +551,7 @@ def member_digest(peer: Peer, endpoint: Endpoint, refutation: int, key: bytes) -
 
 
 HEADER_BYTES_MAX = len(
-    WIRE.current.encode_content(
+    encode_content(
         Header(bytes(8), Peer("n" * NAME_BYTES_MAX, U64_MAX), Endpoint("h" * NAME_BYTES_MAX, 65535), 255), ()
     )
 )

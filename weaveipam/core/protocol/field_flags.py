@@ -7,7 +7,7 @@ The annotations that control how a field is encoded, for use with `typing.Annota
 from __future__ import annotations
 
 from enum import Enum, auto
-from typing import Annotated, NamedTuple, TypeAlias
+from typing import Annotated, TypeAlias
 
 from ring.limits import Between
 
@@ -15,27 +15,14 @@ Sentence: TypeAlias = Annotated[str, Between(0, 1 << 24)]
 """A string field that is large enough to list all members of a large cluster."""
 
 
-class Since(NamedTuple):
-    """The wire version that introduced a field. A field without it exists in both supported versions."""
-
-    version: int
-
-
 class Flag(Enum):
     """A flag that changes how a field is encoded or hashed."""
 
-    NEEDED = auto()
-    """
-    Used with `Since`: unless the field has its default, omitting it would change the value's meaning.
-
-    Such a value is never sent in an older wire version. Otherwise two members could accept different pools in
-    the same decision, because one of them received fewer fields.
-    """
     UNHASHED = auto()
     """
     The hash of `ClusterGenesis` (a cluster's initial state) omits the field.
 
-    That hash is the cluster ID, so fields that were added after wire version 1 must not change it.
+    That hash is the cluster ID, so a new field must not change it.
     """
     UNCOMPARED = auto()
     """`==` ignores the field. This flag is implied by `field(compare=False)`."""

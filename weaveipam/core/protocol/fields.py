@@ -3,7 +3,7 @@ Builds codecs from type hints. They convert dataclasses and named tuples to and 
 
 An instance becomes an array of its fields, in the order of their definition. Each field's type hint, with its
 optional `Between` limits, determines how the field is encoded and validated. A class can validate several
-fields together by defining the method `is_consistent`. The `codec` module adds tags and versions.
+fields together by defining the method `is_consistent`. The `codec` module adds the tags.
 
 In this module, the argument `where` is the name of a field for error messages, such as `Peer.name`.
 """
@@ -11,7 +11,7 @@ In this module, the argument `where` is the name of a field for error messages, 
 from __future__ import annotations
 
 import operator
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import MISSING, Field, fields, is_dataclass
 from enum import IntEnum
 from functools import cache, lru_cache
@@ -21,7 +21,7 @@ from typing import Annotated, Any, NamedTuple, Union, cast, get_args, get_origin
 from ring.limits import Address, Between
 from ring.ring import Peer, Run, Token
 from weaveipam.core.protocol import pool_labels, runs, values
-from weaveipam.core.protocol.field_flags import Flag, Since
+from weaveipam.core.protocol.field_flags import Flag
 from weaveipam.core.protocol.messages import membership
 
 # Limits are checked when encoding as well as decoding, so that whatever is sent or stored can be read back.
@@ -337,10 +337,6 @@ def _tuple(inner: Codec, where: str) -> Codec:
     return Codec(for_tuples(inner.encode), for_tuples(inner.decode), "{0} == ()")
 
 
-class UnencodableError(ValueError):
-    """A value cannot be encoded, because it uses a `Flag.NEEDED` field that the wire version lacks."""
-
-
 class Style(NamedTuple):
     """The options that select which fields a codec writes."""
 
@@ -348,8 +344,6 @@ class Style(NamedTuple):
     """The fields to omit, as `Class.field`. They must come last in their class, and have defaults."""
     omits_defaults: bool = False
     """Whether to also omit trailing fields that have their default values."""
-    needed: frozenset[str] = frozenset()
-    """The fields in `omitted` that must have their defaults. Any other value raises `UnencodableError`."""
 
 
 FULL = Style()
@@ -376,7 +370,7 @@ def _flags(hint: Any) -> frozenset[tuple[str, object]]:
 
 def _flags_in(hint: Any) -> list[object]:
     """Returns the flags of a single field, wherever they appear in its type hint."""
-    if isinstance(hint, Since | Flag):
+    if isinstance(hint, Flag):
         return [hint]
     return [flag for part in get_args(hint) for flag in _flags_in(part)]
 
@@ -384,18 +378,6 @@ def _flags_in(hint: Any) -> list[object]:
 def flagged(flag: Flag, *classes: type) -> frozenset[str]:
     """Returns the fields that have `flag` in these classes, at any depth, as `Class.field`."""
     return frozenset(name for cls in classes for name, field_flag in _flags(cls) if field_flag is flag)
-
-
-def versions_of(*classes: type) -> dict[str, int]:
-    """
-    Returns the wire version that introduced each class with `SINCE` and each field with `Since`.
-
-    The keys are `Class` and `Class.field`. Fields are found at any depth.
-    """
-    field_versions = {
-        name: flag.version for cls in classes for name, flag in _flags(cls) if isinstance(flag, Since)
-    }
-    return field_versions | {cls.__name__: cls.SINCE for cls in classes if hasattr(cls, "SINCE")}
 
 
 @cache
@@ -444,11 +426,6 @@ def _fields_codec(cls: type, style: Style) -> Codec:
             if name in defaults
         )
         codec = _omitting_defaults(codec, required, default_values)
-    omitted_needed = [
-        name for name in names[len(encoded_names) :] if f"{cls.__name__}.{name}" in style.needed
-    ]
-    if omitted_needed:
-        codec = _requiring_defaults(cls, codec, {name: defaults[name] for name in omitted_needed})
     return codec
 
 
@@ -506,18 +483,6 @@ def _omitting_defaults(codec: Codec, required: int, default_values: tuple[Any, .
         while stop > required and entries[stop - 1] == default_values[stop - 1 - required]:
             stop -= 1
         return entries[:stop]
-
-    return Codec(encode, codec.decode)
-
-
-def _requiring_defaults(cls: type, codec: Codec, default_values: Mapping[str, Any]) -> Codec:
-    """Wraps a codec so that it raises `UnencodableError` if an omitted field does not have its default."""
-
-    def encode(value: Any) -> Any:
-        for name, default in default_values.items():
-            if getattr(value, name, default) != default:
-                raise UnencodableError(f"{cls.__name__}.{name} cannot be omitted")
-        return codec.encode(value)
 
     return Codec(encode, codec.decode)
 

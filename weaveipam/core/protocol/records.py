@@ -114,7 +114,7 @@ class KnownPeer:
     peer: Peer
     endpoint: Endpoint
     max_version: int = 0
-    """COMPAT(0.7.0, stored): only that release uses this, for the peer's highest wire version."""
+    """Unused. Fields are encoded by position, so the slot stays."""
 
     @property
     def record_key(self) -> RecordKey:

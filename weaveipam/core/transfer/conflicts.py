@@ -15,17 +15,13 @@ from ring.address import format_range
 from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.keys import SHARED, is_shared
 from weaveipam.core.protocol.name_pools import describe_address_range
-from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.conflicts import (
     Conflicts,
     DuplicateUse,
     ForeignRange,
     KeyHolder,
     LentRange,
-    Resolution,
-    ResolveConflict,
 )
-from weaveipam.core.protocol.values import RingId
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.transfer.reclaim import Reclaimer, describe_conflict
@@ -81,22 +77,6 @@ def conflict_problems(report: Conflicts) -> list[Problem]:
         )
         problems.append(Problem("foreign" if adopted else "foreign-unadopted", sentence))
     return problems
-
-
-def resolution(local: LocalState, request: ResolveConflict) -> Resolution | Refusal:
-    """
-    Responds to an operator's request to choose the owner of a range.
-
-    Every address already has exactly one owner, so there is never anything to choose. The response only
-    reports the current owner, and is a refusal unless that is the owner that the operator asked for.
-    """
-    ring = RingId(request.network, request.family)
-    text = format_range(ring.family, request.range)
-    owners = sorted({run.owner.name for run in local.rings[ring].within(request.range)})
-    if owners == [request.owner]:
-        return Resolution(f"no address of {text} is contested here; it belongs to {request.owner}")
-    whose = f"it belongs to {' and '.join(owners)}" if owners else "it is in no pool"
-    return Refusal(Reason.NOT_FOUND, f"no address of {text} is contested: {whose}; see weaveipam conflicts")
 
 
 def _is_migrating(foreign: ForeignRange) -> bool:

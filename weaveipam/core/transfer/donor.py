@@ -464,7 +464,8 @@ class Donor:
     def _explain_refusal(self, pool_slice: PoolSlice, request: SpaceRequest) -> RefusalReason:
         """Returns the reason why this daemon has no addresses for a request."""
         if request.need is Need.HEADROOM and self.headroom.is_for_other_nodes(pool_slice):
-            return RefusalReason.NOT_SELECTED
+            # With `NONE_FREE`, the requester would count this daemon among the nodes that share the pool.
+            return RefusalReason.NOT_READY
         return RefusalReason.TAKEN if self._all_in_use(request) else RefusalReason.NONE_FREE
 
     def _all_in_use(self, request: SpaceRequest) -> bool:

@@ -84,9 +84,7 @@ def routes() -> list[web.RouteDef]:
 
 async def _get_announcements(request: web.Request, query: Fields) -> web.Response:
     """Long-polls the announcements. The poll ends when the daemon stops, so that it cannot delay the exit."""
-    wait_s, links = query["wait"], query["links"]
-    report = None if links is None else NodeProfile(links)
-    polling = _reply(request, report, query["after"], wait_s, query["since"])
+    polling = _reply(request, None, query["after"], query["wait"], query["since"])
     return await first_of(polling, _refuse_when_stopping(request.app[EVENTS]))
 
 

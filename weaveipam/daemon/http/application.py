@@ -175,7 +175,6 @@ def _common_routes(ask: Ask, metrics: Metrics) -> list[web.RouteDef]:
             delete_network=handlers.delete_network,
             remove_member=handlers.remove_peer,
             replace_electors=_body_handler(schema.electors_request, ask),
-            resolve_conflict=_body_handler(schema.resolve_request, ask),
             leave=_simple_handler(partial(ask, Leave())),
             cancel_leave=_simple_handler(partial(ask, Stay())),
             join=_simple_handler(partial(ask, Join())),

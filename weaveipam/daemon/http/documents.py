@@ -31,7 +31,6 @@ from weaveipam.core.protocol.requests.conflicts import (
     Conflicts,
     ForeignRange,
     KeyHolder,
-    Resolution,
 )
 from weaveipam.core.protocol.requests.history import History
 from weaveipam.core.protocol.requests.membership import DecisionProgress, LeaveProgress
@@ -119,8 +118,6 @@ def response_document(response: Response, at: datetime | None = None) -> Documen
             return _conflicts(response)
         case NetworkChanged():
             return responses.NetworkChanged(name=response.name, exists=response.exists)
-        case Resolution():
-            return responses.Resolution(detail=response.detail)
         case LeaveProgress():
             return _departure(response)
         case RoutingView():
@@ -203,7 +200,6 @@ def _status(status: Status) -> responses.Status:
         "version": status.version,
         "sealed": status.sealed,
         "disk_confirmed": status.disk_confirmed,
-        "contested": status.contested,
         "foreign": status.foreign,
         "unadopted": status.unprotected,
         "lent": status.lent,
@@ -266,7 +262,6 @@ def _departure(leave: LeaveProgress) -> responses.Departure:
 
 def _conflicts(conflicts: Conflicts) -> responses.Conflicts:
     return {
-        "contested": [],
         "foreign": [*map(_foreign, conflicts.foreign)],
         "lent": [{**_range_fields(lent.ring, lent.range), **_holder(lent.holder)} for lent in conflicts.lent],
         "twice": [
@@ -294,7 +289,6 @@ def _routing_view(view: RoutingView) -> responses.RoutingView:
         "known": view.known,
         "unrouted": dict(view.unrouted),
         "members": [*map(member_addresses_document, view.members)],
-        "older": list(view.older),
         "missing": list(view.missing),
         "draining": [format_range(*part) for part in view.draining],
         "ready": view.state == "ready",

@@ -370,13 +370,6 @@ _STATE = {
     "list_conflicts": Operation(
         "GET /v1/conflicts", responses.Conflicts, "List the address conflicts that this daemon knows of."
     ),
-    "resolve_conflict": Operation(
-        "POST /v1/conflicts/resolve",
-        responses.Resolution,
-        "Show who owns a range. The request changes nothing.",
-        body=schema.RESOLUTION,
-        refusals=(404, 409),
-    ),
     "list_events": Operation(
         "GET /v1/events",
         responses.Events,
@@ -420,7 +413,6 @@ _ROUTING = {
             "after": parameters.VERSION,
             "wait": parameters.WAIT_FOR_CHANGE,
             "since": parameters.SINCE_VERSION,
-            "links": parameters.LINKS,
         },
     ),
 }
@@ -670,7 +662,7 @@ def routes_of(**handlers: Handler) -> list[web.RouteDef]:
 def _route(name: str, operation: Operation, handler: Handler) -> web.RouteDef:
     async def handle(request: web.Request) -> web.StreamResponse:
         if not operation.is_public and (scope := SCOPE.get(None)) is not None:
-            scope.require(name, request.query)
+            scope.require(name)
         query_items = () if operation.is_public else request.query.items()
         return await handler(request, parse_query(query_items, operation.query))
 

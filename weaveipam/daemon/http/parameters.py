@@ -5,11 +5,9 @@ from __future__ import annotations
 import re
 from contextlib import suppress
 from datetime import datetime
-from ipaddress import ip_interface, ip_network
 
 from ring.address import Family
 from weaveipam.client.documents import MEMBERS_WAIT_S, SUBJECT_KINDS
-from weaveipam.core.protocol.node_profile import Link
 from weaveipam.core.protocol.values import NAME_CHARACTERS_MAX
 from weaveipam.daemon.http.fields import Field, Fields, flag, line, seconds, text
 
@@ -55,19 +53,6 @@ def _parse_names(query: Fields, name: str) -> tuple[str, ...]:
     )
 
 
-def _parse_links(query: Fields, name: str) -> tuple[Link, ...]:
-    """Parses the deprecated `links` parameter, which lists only the subnets of each interface."""
-    if query.get(name) == "none":
-        return ()
-    try:
-        return tuple(
-            Link("", tuple(ip_interface(str(ip_network(cidr))) for cidr in link.split(",")))
-            for link in query.text(name).split(";")
-        )
-    except ValueError as error:
-        query.reject(name, f"expected `none`, or CIDRs with `,` and `;` between them: {error}")
-
-
 WAIT_FOR_ADDRESSES = seconds(
     "Seconds to wait for addresses from other daemons, or for the cluster to form.", WAIT_S, WAIT_S_MAX
 )
@@ -109,9 +94,3 @@ POOL_NAMES = Field(
     default=(),
 )
 NAMESPACES = Field("Comma-separated Kubernetes namespaces.", {"type": "string", "minLength": 1}, _parse_names)
-LINKS = Field(
-    "Used only by `weaveipam routes` 0.1.0, to report the node's interfaces. The value is `none`,"
-    " or CIDRs with `,` between those of one interface and `;` between interfaces.",
-    {"type": "string", "deprecated": True},
-    _parse_links,
-)

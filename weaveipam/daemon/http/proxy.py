@@ -20,7 +20,6 @@ from weaveipam.client.endpoint import Endpoint
 from weaveipam.daemon.http.application import convert_errors
 from weaveipam.daemon.http.connections import track_activity
 from weaveipam.daemon.http.replies import problem_reply
-from weaveipam.daemon.http.scopes import WRITING_PARAMETER
 from weaveipam.daemon.http.web_ui import Login, routes
 
 RESPONSE_TIMEOUT_S = 60.0
@@ -48,8 +47,6 @@ def application(endpoint: Endpoint, login: Login) -> web.Application:
     async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:
         if not _LOCAL_HOST.fullmatch(request.headers.get("Host", "")):
             return _refusal(403, "forbidden", "open the web UI at http://localhost or http://127.0.0.1")
-        if WRITING_PARAMETER in request.query:
-            return _refusal(403, "forbidden", f"the web UI is read-only. Omit {WRITING_PARAMETER}")
         if login.admits(request):
             return await handler(request)
         if login.wants_sign_in_form(request):

@@ -22,7 +22,6 @@ from weaveipam.core.protocol.requests.allocation import (
     Subject,
     Want,
 )
-from weaveipam.core.protocol.requests.conflicts import ResolveConflict
 from weaveipam.core.protocol.requests.membership import RemovePeers, ReplaceElectors
 from weaveipam.core.protocol.values import (
     ADDRESSES_MAX,
@@ -208,14 +207,6 @@ CLAIMS = Body(
         ).required()
     },
 )
-RESOLUTION = Body(
-    "ResolutionRequest",
-    {
-        "range": parsed("The address range.", parse_range).with_example("10.32.0.5-10.32.0.9").required(),
-        "owner": DAEMON.with_description("The daemon that you expect to own the range.").required(),
-        "network": NETWORK,
-    },
-)
 REMOVAL = Body(
     "RemovalRequest",
     {
@@ -362,18 +353,6 @@ def list_request(query: Mapping[str, str]) -> GetAllocations:
     within, namespace, label = fields["range"], fields["namespace"], fields["label"]
     label_filters = tuple(pair for pair in (namespace and ("namespace", namespace), label) if pair)
     return GetAllocations(fields["pool"], fields["network"], labels=label_filters, within=within)
-
-
-def resolve_request(document: Mapping[str, Any]) -> ResolveConflict:
-    """
-    Parses the body of `POST /v1/conflicts/resolve`.
-
-    Raises:
-        RequestError: a field is unknown, missing or invalid.
-    """
-    fields = RESOLUTION.fields(document)
-    family, addresses = fields["range"]
-    return ResolveConflict(family, addresses, fields["owner"], fields["network"])
 
 
 def key_line(document: Mapping[str, Any]) -> str:

@@ -8,7 +8,6 @@ new operation is forbidden to those clients until it is added here.
 
 from __future__ import annotations
 
-from collections.abc import Container
 from contextvars import ContextVar
 from typing import NamedTuple
 
@@ -60,10 +59,6 @@ ALLOCATION_OPERATIONS = frozenset(
     }
 )
 """The operations for tokens that have pools. `pool_guard` restricts their requests to those pools."""
-WRITING_PARAMETER = "links"
-"""
-The URL parameter that makes `get_announcements` store a report. It is forbidden, because that is a write.
-"""
 
 
 class ForbiddenError(WeaveipamError):
@@ -75,10 +70,10 @@ class Scope(NamedTuple):
 
     pools: tuple[str, ...] = ()
 
-    def require(self, operation: str, parameters: Container[str]) -> None:
-        """Raises ForbiddenError unless this scope allows the operation with these URL parameters."""
+    def require(self, operation: str) -> None:
+        """Raises ForbiddenError unless this scope allows the operation."""
         is_open = operation in READ_OPERATIONS or (self.pools and operation in ALLOCATION_OPERATIONS)
-        if not is_open or WRITING_PARAMETER in parameters:
+        if not is_open:
             raise self.refusal(f"the operation {operation} is not allowed")
 
     def refusal(self, what: str) -> ForbiddenError:

@@ -174,10 +174,19 @@ the tag with which the chart was packaged is always right.
   {{- end }}
 {{- end }}
 {{- with and $values.enabled (lookup "apps/v1" "DaemonSet" "kube-system" "weaveipam") }}
+  {{- /* Only Helm sets the label, so other installs are recognized by their image. */}}
+  {{- $image := (first .spec.template.spec.containers).image | splitList "@" | first }}
+  {{- $running := dig "metadata" "labels" "app.kubernetes.io/version" (regexFind "[^:]*$" $image) . }}
+  {{- $isOld := regexMatch "^v?0\\.([0-9]|1[01])\\.[0-9]+$" $running }}
+  {{- if and $isOld (dig "status" "currentNumberScheduled" 0 .) (not $values.cleanNodes) }}
+    {{- fail (print
+      "the daemons run " $running ", which cannot share a cluster with this release. Upgrade to 0.12.0 "
+      "first, or stop all daemons with: kubectl -n kube-system delete daemonset weaveipam") }}
+  {{- end }}
   {{- if not (has "--kubernetes" (first .spec.template.spec.containers).args) }}
     {{- if ne $mode "controller-only" }}
       {{- fail (print
-        "the DaemonSet weaveipam only allocates addresses, as that of deploy/daemonset.yaml does. "
+        "the DaemonSet weaveipam only allocates addresses, because it runs without --kubernetes. "
         "The chart would replace its configuration. Continue with kubectl, or uninstall it first") }}
     {{- end }}
   {{- end }}

@@ -253,21 +253,6 @@ def test_cilium_on_the_port_of_kube_proxy_is_no_outage() -> None:
     assert ([], {0}) == (segment.findings(), segment.outages())
 
 
-def test_verdicts_count_once_all_daemons_support_them() -> None:
-    """During an upgrade, a new cause is only reported."""
-    segment = healthy("abcd")
-    segment.old.update("cd")
-    segment.restart("cd")
-    begin(segment, Faults.lost_default_route, "a")
-    segment.run(VERDICT_S)
-    assert ("", [("a", fitness.ROUTE_LOST)]) == (takers(segment), segment.findings())
-
-    segment.old.clear()
-    segment.restart("cd")
-
-    assert takers(segment) in {"b", "c", "d"}
-
-
 def test_a_node_with_outdated_endpoints_does_not_compete() -> None:
     """A node without the API server gives up an address that has followed its only endpoint."""
     segment = healthy()

@@ -48,7 +48,6 @@ MARKED = {
     "one-link": "cut",
     "crash": "crash",
     "stop": "stop",
-    "upgrade": "stop",
     "power-cut": "power-cut",
     "pause": "pause",
     "clock-jump": "clock",
@@ -60,8 +59,8 @@ MARKED = {
     "roll-back": "disk",
 }
 """The kinds of marks that faults leave. The other faults last for the whole run."""
-UNFIT = ("roll-back", "upgrade")
-"""Faults that break guarantees, or must start before the daemons do."""
+UNFIT = ("roll-back",)
+"""Faults that break guarantees."""
 TRIES = 12
 """The number of runs in which a fault must have an effect."""
 

@@ -41,7 +41,7 @@ class Header:
     sender: Peer
     endpoint: Endpoint
     max_version: Annotated[int, Between(1, 255)] = 1
-    """The highest wire version that the sender supports. It also supports the previous version."""
+    """The highest wire version that the sender supports."""
 
 
 Message: TypeAlias = (

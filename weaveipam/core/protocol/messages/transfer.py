@@ -131,8 +131,6 @@ class RefusalReason(IntEnum):
     TAKEN = 2
     """All addresses in `within` are allocated."""
     NOT_READY = 3
-    NOT_SELECTED = 4
-    """The donor has no headroom to spare, and needs no share of the pool, which is for other nodes."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -60,7 +60,6 @@ Request: TypeAlias = (
     | membership.RemovePeers
     | membership.ReplaceElectors
     | pools.Change
-    | conflicts.ResolveConflict
     | conflicts.ReportPodMismatches
     | network.ReportNetwork
     | membership.Leave
@@ -104,7 +103,6 @@ Response: TypeAlias = (
     | allocation.Allocations
     | settings.Keyring
     | conflicts.Conflicts
-    | conflicts.Resolution
     | conflicts.Check
     | membership.LeaveProgress
     | routing.RoutingView

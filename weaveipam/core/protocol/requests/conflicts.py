@@ -12,30 +12,15 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from ring.address import Family, Range
+from ring.address import Range
 from ring.ring import Peer
 from weaveipam.core.protocol.findings import Problem
-from weaveipam.core.protocol.values import DEFAULT_NETWORK, RingId
+from weaveipam.core.protocol.values import RingId
 
 
 @dataclass(frozen=True, slots=True)
 class GetConflicts:
     """Lists the addresses that are in use at a daemon other than their owner, or are used by two keys."""
-
-
-@dataclass(frozen=True, slots=True)
-class ResolveConflict:
-    """
-    Asks that `owner` keep a range that two daemons claim.
-
-    Every range now has a single owner, so the daemon only confirms that owner or rejects the request.
-    """
-
-    family: Family
-    range: Range
-    owner: str
-    """The name of the daemon that should keep the range."""
-    network: str = DEFAULT_NETWORK
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,14 +99,6 @@ class Conflicts:
     foreign: tuple[ForeignRange, ...]
     lent: tuple[LentRange, ...]
     duplicates: tuple[DuplicateUse, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class Resolution:
-    """The response to `ResolveConflict`."""
-
-    detail: str
-    """One sentence that describes the current state of the range."""
 
 
 @dataclass(frozen=True, slots=True)

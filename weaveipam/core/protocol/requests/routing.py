@@ -58,8 +58,6 @@ class RoutingView:
     """The names of the requested pools that are not routed, each with the reason, sorted."""
     members: tuple[MemberAddresses, ...]
     """This daemon, and all members that own or use addresses of the pools, sorted by name."""
-    older: tuple[str, ...] = ()
-    """Always empty. It remains because it is a released field of the HTTP API."""
     missing: tuple[str, ...] = ()
     """The names in `unrouted` for which no pool exists, sorted."""
     draining: tuple[tuple[Family, Range], ...] = ()

@@ -68,8 +68,6 @@ class Status:
     version: str
     sealed: bool = False
     """Whether the daemon sends and accepts only encrypted packets."""
-    contested: int = 0
-    """Always 0, because two daemons no longer claim the same address. It is a released field of the API."""
     foreign: int = 0
     """The number of addresses that are in use at this daemon, but owned by other daemons."""
     unprotected: int = 0

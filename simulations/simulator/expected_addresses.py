@@ -37,8 +37,3 @@ def try_allocate(stage: Stage, at: Sequence[str]) -> bool:
     """
     count = min(len(at), stage.pool_size // BURST_DIVISOR)
     return stage.burst(count, at) == count
-
-
-# Custom scenarios may use these older names.
-share, serve = minimum_share, try_allocate
-CAUTION, UNEVEN = BURST_DIVISOR, IMBALANCE_MAX

@@ -23,11 +23,6 @@ class UnsupportedError(Exception):
     """
 
 
-# Custom scenarios may use these older names.
-UNOPENED = UNDECRYPTABLE_EVENTS
-CannotError = UnsupportedError
-
-
 class Stage(Protocol):
     """
     A running cluster, with operations that advance time, generate load and inject faults.

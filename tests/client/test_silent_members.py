@@ -5,7 +5,7 @@ from typing import Any
 from weaveipam.client.silent_members import advice_for, name_of
 
 OLD: Any = {"name": "c", "incarnation": "01", "state": "dead"}
-"""COMPAT(0.1.0, stored): an entry as it appears in a support bundle of that release."""
+"""An entry with only the required fields."""
 
 
 def test_an_earlier_identity_has_its_incarnation() -> None:

@@ -6,7 +6,7 @@ import inspect
 
 import pytest
 
-from simulations.simulator import expected_addresses, stage
+from simulations.simulator import stage
 from simulations.simulator.simulated_stage import SimulatedStage
 from simulations.testbeds.hosts.stage import HostStage
 
@@ -15,11 +15,11 @@ seconds, names, pool_size, run seconds, load adds_per_s hold_s at, burst count a
 use_name name at pool, use_key key at, set_pool name ranges at, split groups, cut sources targets, heal,
 impair at delay_s= loss= bytes_per_s=, join count, kill names, stop names, leave names, start names,
 power_cut names, lose names, remove names at wait_s force=, set_zone zone names, drain names, delete names,
-install release names, slow_down names times, pause names, resume names, snapshot name,
+slow_down names times, pause names, resume names, snapshot name,
 roll_back name apart=, clone name, scrap name, used_twice, unreachable at, set_keys at keys,
 reported events, processor_s, claim text held, expect_majority, settle
 """
-"""The members of `Stage` in 0.4.0, each followed by its parameters. Keyword-only parameters end in `=`."""
+"""The members of `Stage` in 0.12.0, each followed by its parameters. Keyword-only parameters end in `=`."""
 
 
 @pytest.mark.parametrize("kind", [stage.Stage, SimulatedStage, HostStage])
@@ -35,10 +35,3 @@ def test_stages_accept_the_released_calls(kind: type) -> None:
         positional = [word for word in released if not word.endswith("=")]
         assert positional == present[: len(positional)], name
         assert {word.rstrip("=") for word in released} <= {*present}, name
-
-
-def test_released_names_can_be_imported() -> None:
-    """The names that the scenarios of 0.4.0 imported still mean the same."""
-    assert (stage.UNOPENED, stage.CannotError) == (stage.UNDECRYPTABLE_EVENTS, stage.UnsupportedError)
-    assert expected_addresses.serve is expected_addresses.try_allocate
-    assert expected_addresses.share is expected_addresses.minimum_share

@@ -75,7 +75,7 @@ from weaveipam.daemon.storage.identity import (
     warn_of_renamed_host,
 )
 from weaveipam.daemon.storage.lock import DaemonLock
-from weaveipam.daemon.storage.migration import migrate_allocations
+from weaveipam.daemon.storage.migration import migrate
 from weaveipam.daemon.storage.restored import renew_if_restored
 from weaveipam.daemon.storage.store import STORE_NAME, Opened, Store
 from weaveipam.daemon.transport.advertise import AdvertisedEndpoint, choose_endpoint, keep_endpoint_current
@@ -399,7 +399,7 @@ def _resolve_identity(
         config = read(at_start=True)
     _check_pools(config, opened.records, reporter)
     lock.hold_name(name)
-    opened = migrate_allocations(renew_if_restored(config, opened, reporter))
+    opened = migrate(renew_if_restored(config, opened, reporter))
     return _Stored(opened, ensure_identity(config, opened, machine, reporter), config, read)
 
 

@@ -1,4 +1,4 @@
-"""The mode `layer2` through changes, upgrades and rollbacks, with real daemons and controllers of 0.6.0."""
+"""The mode `layer2` through changes, upgrades and rollbacks, with real daemons and controllers."""
 
 from __future__ import annotations
 

@@ -256,8 +256,8 @@ async def test_the_pledge_of_a_former_member_is_removed(any_kubeconfig: Path, tm
         assert of_members == await lan.ledger()
 
 
-async def test_an_upgrade_and_a_rollback_with_a_node_down(own_api_server: ApiServer, tmp_path: Path) -> None:
-    """The entries and pledges of 0.5.0 still count, and 0.5.0 respects the entries of this release."""
+async def test_an_upgrade_from_0_5_with_a_node_down(own_api_server: ApiServer, tmp_path: Path) -> None:
+    """The entries and pledges of 0.5.0 still count, and are rewritten in the current form."""
     previous = check_out(RELEASE_0_5, tmp_path / "previous", "weaveipam", "ring", "cni")
     async with pledging(own_api_server.kubeconfig, "abc", tmp_path, "upgrade", previous) as lan:
         cluster, running, lost = lan.cluster, lan.daemons[:2], lan.daemons[2]
@@ -275,7 +275,7 @@ async def test_an_upgrade_and_a_rollback_with_a_node_down(own_api_server: ApiSer
         await cluster.stop()
         lan.change_pool(ranges=[WIDER])
         await lan.until_pledged(WIDER)
-        first, second, third, *_ = lan.owned_by(lost, [f"192.0.2.{last}" for last in range(10, 30)])
+        first, second, *_ = lan.owned_by(lost, [f"192.0.2.{last}" for last in range(10, 30)])
         lost.kill()
         with controller_of(previous, running[0], own_api_server.kubeconfig):
             await assign("before", first)
@@ -289,19 +289,10 @@ async def test_an_upgrade_and_a_rollback_with_a_node_down(own_api_server: ApiSer
         await assign("upgraded", second)
         lan.change_pool(ranges=[WIDER, "192.0.2.40-192.0.2.49"])
         polling = cluster.polling()
-        while sum(key.count(".") == 2 for key in (await lan.ledger()).data) > 1:  # the daemons' own keys
+        while sum(key.count(".") == 2 for key in (await lan.ledger()).data):  # the daemons' own keys
             await polling.pause(await lan.ledger())
         assert [WIDER] == await lan.pledged()
-
-        await cluster.stop()
-        install(previous)
-        with controller_of(previous, running[0], own_api_server.kubeconfig):
-            await assign("rolled-back", third)
-            assert [first, second, third] == (await lan.ledger()).unrecorded
-            assert "while a node was down" in try_allocate(running[1], "vm", second)
-            lost.start()
-            await until_recorded(lan)
-        cluster.start()
+        assert [first, second] == (await lan.ledger()).unrecorded
 
 
 async def test_a_deposed_leader_cannot_write_an_address_that_its_successor_assigns(

@@ -54,7 +54,7 @@ def test_a_new_identity_has_no_pledge() -> None:
 
 
 def test_the_own_key_of_a_daemon_takes_precedence_until_the_daemon_is_asked() -> None:
-    """After a rollback, a daemon updates only its own key."""
+    """The own key is newer than any group, because only a rollback has written both."""
     ledger = Ledger({**ledger_of(A, B).data, **OWN_KEY_OF_B})
     pledges = Pledges.read(ledger)
     assert address_set([LAN]) == pledges.common_to([A, B])
@@ -74,13 +74,6 @@ def test_a_withdrawal_narrows_every_pledge_permanently() -> None:
     for pledges in map(Pledges.read, (ledger, after)):
         assert address_set(["192.0.2.8/29", DMZ]) == pledges.common_to([A])
         assert address_set(["192.0.2.8/29"]) == pledges.common_to([B])
-
-
-def test_a_group_that_an_earlier_controller_has_deleted_does_not_count() -> None:
-    """A controller of 0.5.0 deletes the keys `pledge.*` and `ranges.*`, but leaves the list of members."""
-    ledger = Ledger({key: value for key, value in ledger_of(A).data.items() if key.startswith("members.")})
-
-    assert Ledger({}) == written(ledger, Pledges.read(ledger))
 
 
 @pytest.mark.parametrize("settings", [{}, {"services": "local"}, {"labels": dict([MANAGED_BY_SERVICES])}])

@@ -129,7 +129,7 @@ async def until_recorded(cluster: ServiceCluster, *, by_0_5: bool) -> dict[str, 
 
 
 @pytest.mark.nightly
-async def test_an_upgrade_and_a_rollback_move_no_address(
+async def test_an_upgrade_from_0_5_moves_no_address(
     any_kubeconfig: Path, daemon: Daemon, tmp_path: Path
 ) -> None:
     """Requests that 0.5.0 ignored or rejected get a warning, and take effect only when the user acts."""
@@ -153,15 +153,11 @@ async def test_an_upgrade_and_a_rollback_move_no_address(
             await cluster.change(SERVICES, "waiting", spec={"loadBalancerIP": "192.0.2.20"})
             await cluster.waits("waiting", "AddressInUse")
 
-        for is_rolled_back in (False, True):
-            if is_rolled_back:
-                async with running_release(previous, cluster):
-                    assert before == await until_recorded(cluster, by_0_5=True)
-            await until_recorded(cluster, by_0_5=False)
-            await cluster.settle()
-            assert (before, keys) == (await until_recorded(cluster, by_0_5=False), cluster.keys())
-            degraded = [finding.subject.removeprefix("upgrade/") for finding in await warnings(cluster)]
-            assert degraded == ["added", "edited", "overridden", "waiting", "web"]
+        await until_recorded(cluster, by_0_5=False)
+        await cluster.settle()
+        assert (before, keys) == (await until_recorded(cluster, by_0_5=False), cluster.keys())
+        degraded = [finding.subject.removeprefix("upgrade/") for finding in await warnings(cluster)]
+        assert degraded == ["added", "edited", "overridden", "waiting", "web"]
 
         await annotate(cluster, "edited", {CILIUM: "192.0.2.31"})
         await annotate(cluster, "web", dict.fromkeys(RE_EVALUATE, "true"))

@@ -56,10 +56,11 @@ def test_a_large_host_keeps_its_uplink() -> None:
     crowded = UPLINK._replace(addresses=tuple(ip_interface(f"192.0.2.{n}/24") for n in range(1, 250)))
     others = [Link(f"vlan{n}", (ip_interface(f"10.0.{n}.1/24"),)) for n in range(250)]
 
-    content = encode_profile(NodeProfile((*others, crowded)), 2000)
+    content = encode_profile(NodeProfile((*others, crowded)), 1000)
 
-    assert len(content) <= 2000
-    assert UPLINK == profile_from_document(json.loads(content)).links[0]
+    assert len(content) <= 1000
+    assert (profile := decode_profile(content))
+    assert UPLINK == profile.links[0]
 
 
 def test_too_many_terms_cost_no_link() -> None:
@@ -70,7 +71,7 @@ def test_too_many_terms_cost_no_link() -> None:
     """
     node = NodeProfile((UPLINK,), terms={f"192.0.2.{n}": 2 for n in range(250)})
 
-    assert NodeProfile((UPLINK,)) == profile_from_document(json.loads(encode_profile(node, 2000)))
+    assert NodeProfile((UPLINK,)) == decode_profile(encode_profile(node, 500))
 
 
 @pytest.mark.parametrize("first", ["198.18.0.0", "2001:db8:1234:5678::"])

@@ -16,7 +16,6 @@ from weaveipam.core.protocol.decisions import RingRanges
 from weaveipam.core.protocol.effects import Durability, Persist
 from weaveipam.core.protocol.records import (
     Cooling,
-    Frozen,
     Leased,
     Lent,
     Owned,
@@ -209,18 +208,6 @@ def test_lent_addresses_are_not_allocated() -> None:
 
     assert len(world.local.loans) == len(world.restored().loans) == 0
     assert cooling(world.local) == {6, 7}
-
-
-def test_frozen_records_of_an_earlier_release_are_replaced_by_a_cooldown() -> None:
-    """Frozen records of an earlier release become a cooldown, because each address now has one owner."""
-    world = World()
-    frozen = Frozen(V4, Range(4, 8))
-    world.disk[frozen.record_key] = frozen
-    again = LocalState(ME, SETTINGS)
-    world.persist(again.restore(BIRTH, BIRTH.pools, tuple(world.disk.values()), 0.0))
-
-    assert frozen.record_key not in world.disk
-    assert cooling(again) == {4, 5, 6, 7}
 
 
 def test_all_choose_the_same_of_two_equal_tokens() -> None:

@@ -67,11 +67,7 @@ def test_a_change_writes_as_much_with_any_number_of_pools() -> None:
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.computes
 def test_the_last_configuration_is_read(seed: int, tmp_path: Path) -> None:
-    """
-    The latest configuration is read back after a kill at any time.
-
-    After a clean shutdown, the store contains only the record format that earlier releases know.
-    """
+    """The latest configuration is read back after a kill at any time, and after a clean shutdown."""
     rng, config, path = Random(seed), having(WHOLE_MAX), tmp_path / "0" / "db"
     store = Store.open(path).store
     for step in range(1, 60):
@@ -87,7 +83,6 @@ def test_the_last_configuration_is_read(seed: int, tmp_path: Path) -> None:
             assert (ConfigRecord(config),) == opened.records == store.read()
     store.close()
 
-    assert ["Chartered"] == kinds(path)
     with closing((opened := Store.open(path)).store):
         assert (ConfigRecord(config),) == opened.records
 
@@ -97,11 +92,10 @@ def test_the_last_configuration_is_read(seed: int, tmp_path: Path) -> None:
     [
         (replace(NOTHING, put=(pool(201),)), ["Chartered", "ConfigHead", "ConfigPool", "ConfigPool"]),
         (replace(NOTHING, drop=(pool(200).name,)), ["Chartered", "ConfigHead"]),
-        (replace(NOTHING, by_majority=False), ["Chartered"]),
     ],
 )
 def test_parts_do_not_stay(last: Command, expected: list[str], tmp_path: Path) -> None:
-    """A pool that was created and deleted leaves no parts, and none exist while an earlier release runs."""
+    """A pool that was created and deleted leaves no parts."""
     with closing(Store.open(tmp_path / "data" / "db").store) as store:
         write(store, config := having(100))
         write(store, config := config.after(replace(NOTHING, put=(pool(200),))))

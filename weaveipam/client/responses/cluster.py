@@ -133,7 +133,7 @@ class Restored(TypedDict):
     refused: list[RefusedClaim]
     """The rejected claims. All other claims succeeded, unless the member is in `unanswered`."""
     unanswered: list[SilentMember]
-    """The members that did not respond, or that run an earlier release."""
+    """The members that did not respond."""
 
 
 class Pledge(Identity):

@@ -75,8 +75,7 @@ class MachineClaims:
             claim_forms.append(metal3.Metal3Claims())
         pool_forms = [form for form in POOLS if form.kind in kinds]
         clusters = controller.informer(Source(kinds[CLUSTERS], _strip_cluster)) if CLUSTERS in kinds else None
-        # COMPAT(0.1.0, stored): an operator may have kept that release's role, which cannot list namespaces.
-        self._namespaces = controller.informer(ALL_NAMESPACES, optional=True)
+        self._namespaces = controller.informer(ALL_NAMESPACES)
         self._controller = controller
         self._separation = separation
         self._pools = pools = ClaimPools(pool_forms, self._enqueue, self._wake, self._schedule_status_update)

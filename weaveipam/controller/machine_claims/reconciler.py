@@ -110,7 +110,7 @@ class ClaimReconciler:
         self._pools = pools
         self._allocations = allocations
         self._clusters = clusters
-        self._namespaces = controller.informer(ALL_NAMESPACES, optional=True).objects
+        self._namespaces = controller.informer(ALL_NAMESPACES).objects
         self._without_pool_since: dict[Claimant, float] = {}
         """For each claim whose pool is missing or not ready, when that was first noticed."""
         self._moved: set[Key] = set()

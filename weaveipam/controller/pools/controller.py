@@ -27,6 +27,7 @@ from weaveipam.controller.pools.deletion import (
     with_appliers,
 )
 from weaveipam.controller.pools.index import PoolIndex
+from weaveipam.controller.pools.migration import is_outdated, spec_migration
 from weaveipam.controller.pools.reservations import Reservations
 from weaveipam.controller.pools.spec import camel, object_name, pool_name, ranges_of, spec_of
 from weaveipam.controller.pools.sync import (
@@ -38,7 +39,6 @@ from weaveipam.controller.pools.sync import (
 )
 from weaveipam.controller.pools.usage import PoolCounts
 from weaveipam.core.protocol.name_pools import are_name_addresses
-from weaveipam.core.protocol.pool_labels import BGP_LABEL, LAYER2_LABEL, MANUAL_LABEL, PODS_LABEL
 from weaveipam.core.protocol.wording import listed
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import Client, Object
@@ -66,9 +66,6 @@ Seconds between two attempts to delete a pool that is in use.
 It is also how long a pool must be missing before its WeavePool is deleted.
 """
 
-_SETTING_LABELS = (LAYER2_LABEL, BGP_LABEL, MANUAL_LABEL, PODS_LABEL)
-"""The labels that store settings which earlier releases do not know, and copy into a WeavePool's spec."""
-
 
 def register(manager: Manager, *, pod_network: bool = True) -> None:
     """Registers the controller for WeavePools and WeaveReservations. See `ConfigSync` for `pod_network`."""
@@ -90,19 +87,6 @@ async def _check_crd(client: Client) -> None:
     spec_fields = schema["properties"]["spec"]["properties"]
     if missing := listed([key for key in map(camel, KEYS) if key not in spec_fields]):
         raise ConfigError(f"the WeavePool CRD lacks {missing}. Apply the manifest of this version")
-
-
-def _was_rolled_back(item: Object) -> bool:
-    """
-    Returns whether an earlier release has written labels in place of settings into a WeavePool's spec.
-
-    COMPAT(0.6.0, stored): that release's controller rewrites the spec to `local` with `LAYER2_LABEL`. The
-    mode must not return unasked with the next upgrade, because it may have been the reason for the rollback.
-    COMPAT(0.10.0, stored): its controller adds `BGP_LABEL` and `MANUAL_LABEL`. They would override later
-    edits, because applying a manifest does not remove labels that the manifest never had.
-    """
-    labels = (item.get("spec") or {}).get("labels", ())
-    return any(label in labels for label in _SETTING_LABELS)
 
 
 class PoolController:
@@ -196,9 +180,9 @@ class PoolController:
             await self._reconcile_missing(key)
             return DONE
         self._deletions.deleted.pop(key, None)  # the object has been created again
-        if _was_rolled_back(item):
-            item = await self._finish_rollback(item)
         pool = pool_name(item)
+        if patch := spec_migration(item, self._config.configured(pool)):
+            item = await self._objects.patch(item, patch)
         first = self._index.of(pool)[0]
         if first != key:
             detail = f"{first[1]} already represents pool {pool}. Delete one of them"
@@ -215,21 +199,6 @@ class PoolController:
             return DONE
         self._delete_at.pop(key, None)
         return await self._reconcile_pool(key, item, pool)
-
-    async def _finish_rollback(self, item: Object) -> Object:
-        """Replaces a spec's `_SETTING_LABELS` with fields. That is an edit, so the pool gets the spec."""
-        before, labels = item["spec"], item["spec"]["labels"]
-        spec: Object = {"labels": dict.fromkeys(_SETTING_LABELS)}
-        if labels.get(BGP_LABEL) == "true" and before.get("services") == "none":
-            spec["services"] = "bgp"
-        if labels.get(MANUAL_LABEL) == "true" and before.get("services"):
-            spec["manual"] = before.get("manual", True)
-        if labels.get(PODS_LABEL) == "false":
-            spec["pods"] = before.get("pods", False)
-        # `ConfigSync` may regard the mode as applied, and would then never restore it.
-        if LAYER2_LABEL in labels and self._config.configured(pool_name(item)).get("services") == "layer2":
-            spec["services"] = "layer2"
-        return await self._objects.patch(item, {"spec": spec})
 
     async def _reconcile_pool(self, key: Key, item: Object, pool: str) -> Result:
         """Syncs a pool with its WeavePool, and deletes both if the WeavePool is marked for deletion."""
@@ -291,7 +260,7 @@ class PoolController:
 
     def _is_edited(self, pool: str) -> bool:
         items = map(self._objects.objects.get, self._index.of(pool))
-        return any(item and (self._sync.is_edited(item) or _was_rolled_back(item)) for item in items)
+        return any(item and (self._sync.is_edited(item) or is_outdated(item)) for item in items)
 
     def _is_pool_deleted(self, item: Object, pool: str) -> bool:
         """Returns whether a WeavePool's pool has been deleted by other means, such as the CLI."""

@@ -201,7 +201,7 @@ class ServiceLedger:
 
     def _without_former_members(self, pledges: Pledges) -> Pledges:
         """Drops the pledges of identities that stay unknown. The member list can be briefly incomplete."""
-        known = {holder for pledger in self._required for holder in (pledger.key, pledger.fingerprint)}
+        known = {pledger.fingerprint for pledger in self._required}
         now = self._manager.clock.now()
         unknown = {holder: self._unknown_since.get(holder, now) for holder in pledges.ranges.keys() - known}
         self._unknown_since = unknown

@@ -2,7 +2,7 @@
 Builds the merge patches and events that apply a `ServicePlan` to a Service.
 
 The status conditions are authoritative, because users cannot write them. The labels and annotations repeat
-the same facts for PureLB, earlier releases and backups. This module performs no I/O.
+the same facts for PureLB and for backups. This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -6,10 +6,6 @@ Nearly all daemons pledge the same ranges, so the ledger stores a group of daemo
 - `ranges.DIGEST` has the ranges.
 - `pledge.GROUP` has their digest.
 - `members.GROUP` has a fingerprint of each identity in the group, which takes 9 bytes.
-
-COMPAT(0.5.0, stored): a daemon of that release writes its own key `pledge.NAME.INCARNATION`, which takes
-precedence over the groups. A controller of that release treats `pledge.GROUP` like such a key, so it still
-removes the ranges of other pools from a group, and deletes the group after a downgrade.
 """
 
 from __future__ import annotations
@@ -31,17 +27,16 @@ _NAME_CHARACTERS_MAX = 200
 
 
 class Pledger(NamedTuple):
-    """A daemon's identity, and the two ways in which the ledger can refer to it."""
+    """A daemon's identity, and the fingerprint by which the ledger refers to it."""
 
     name: str
-    key: str
     fingerprint: str
 
     @classmethod
     def of(cls, name: str, incarnation: str) -> Pledger:
         """Returns the pledger for an identity. `incarnation` has 16 hexadecimal digits."""
         key = f"{PLEDGE}{name[:_NAME_CHARACTERS_MAX]}.{incarnation}"
-        return cls(name, key, _fingerprint(key))
+        return cls(name, _fingerprint(key))
 
 
 def _fingerprint(key: str) -> str:
@@ -53,19 +48,21 @@ class Pledges:
     """An editable copy of the ledger's pledges."""
 
     ranges: dict[str, str]
-    """The space-separated ranges of each pledge, by `Pledger.fingerprint` or `Pledger.key`."""
+    """The space-separated ranges of each pledge, by `Pledger.fingerprint`."""
 
     @classmethod
     def read(cls, ledger: Ledger) -> Pledges:
         """Returns the pledges in a ledger, without the withdrawn ranges."""
         data = ledger.data
-        ranges: dict[str, str] = {}
+        in_groups: dict[str, str] = {}
+        alone: dict[str, str] = {}
         for key in (key for key in data if key.startswith(PLEDGE)):
-            members = data.get(MEMBERS + key.removeprefix(PLEDGE), key)
-            ranges |= dict.fromkeys(members.split(), data.get(RANGES + data[key], ""))
-        for key in [key for key in ranges if key.startswith(PLEDGE)]:
-            ranges.pop(_fingerprint(key), None)
-        return cls(ranges).without(address_set(ledger.withdrawn))
+            text = data.get(RANGES + data[key], "")
+            if members := data.get(MEMBERS + key.removeprefix(PLEDGE)):
+                in_groups |= dict.fromkeys(members.split(), text)
+            else:  # COMPAT(0.5.0, stored): each daemon wrote its own key, which the next write replaces
+                alone[_fingerprint(key)] = text
+        return cls(in_groups | alone).without(address_set(ledger.withdrawn))
 
     def changes_to(self, ledger: Ledger) -> dict[str, str | None]:
         """Returns the merge patch that replaces the pledges and withdrawals in a ledger. It may be empty."""
@@ -73,10 +70,7 @@ class Pledges:
         entries: dict[str, str | None] = {RANGES + digest: text for text, digest in digests.items()}
         groups: dict[str, list[str]] = {}
         for holder, text in self.ranges.items():
-            if holder.startswith(PLEDGE):
-                entries[holder] = digests[text]
-            else:
-                groups.setdefault(digests[text], []).append(holder)
+            groups.setdefault(digests[text], []).append(holder)
         for digest, members in groups.items():
             entries |= {PLEDGE + digest: digest, MEMBERS + digest: " ".join(sorted(members))}
         outdated = (key for key in ledger.data if key.startswith((PLEDGE, RANGES, MEMBERS, WITHDRAWN)))
@@ -85,7 +79,6 @@ class Pledges:
 
     def put(self, pledger: Pledger, ranges: Iterable[str]) -> None:
         """Replaces a daemon's pledge."""
-        self.ranges.pop(pledger.key, None)
         self.ranges.pop(pledger.fingerprint, None)
         if text := " ".join(ranges):
             self.ranges[pledger.fingerprint] = text
@@ -111,4 +104,4 @@ class Pledges:
         return [pledger for pledger in pledgers if self._of(pledger) in incomplete]
 
     def _of(self, pledger: Pledger) -> str:
-        return self.ranges.get(pledger.key, self.ranges.get(pledger.fingerprint, ""))
+        return self.ranges.get(pledger.fingerprint, "")

@@ -77,7 +77,7 @@ REQUEST_RECORD = "weaveipam.io/AssignedFor"
 """
 The condition whose message is the same digest, because other controllers may remove the annotation.
 
-Its reason is `Service.static_request`. COMPAT(0.6.0, stored): that digest is not part of the message,
+Its reason is `Service.static_request`. That digest must never become part of the message,
 because a message that differs from the stored one counts as a new request, and would move the Service.
 """
 _OLD_REQUEST_REASON = "Assigned"

@@ -56,7 +56,7 @@ def restore(
 def former_identity(records: Sequence[Record]) -> Peer | None:
     """Returns the identity that has left if its successor must not join automatically, and otherwise None."""
     if any(isinstance(record, Admitted) for record in records):
-        return None  # COMPAT(0.1.0, stored): it ignored `Left.stays_out`, and has joined since
+        return None  # the successor has joined since
     return next((record.peer for record in records if isinstance(record, Left) and record.stays_out), None)
 
 

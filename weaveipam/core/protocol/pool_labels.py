@@ -1,9 +1,10 @@
 """
-Packs the newer settings of a pool into its labels, for the wire and the disk.
+The part of a pool's encoding that stores settings as reserved labels, on the wire and on disk.
 
-A daemon drops a field that its release does not know, but preserves every label. So the fields in `FIELDS`
-are not encoded as fields: the codec calls `pack` before it encodes a pool, and `unpack` after it has decoded
-one. No other code sees a packed pool.
+A daemon drops a field that it does not know, but preserves every label, so a setting in this form survives
+an upgrade and a rollback. The labels of the initial pools are also hashed into the cluster ID, so the form is
+permanent. The codec calls `pack` before it encodes a pool, and `unpack` after it has decoded one. No other
+code sees a packed pool.
 
 Members compare digests of their encoded pools, so `pack` must restore exactly what `unpack` was given. A
 label therefore becomes a field only if that field would be written in the same way. Any other label, such as
@@ -23,17 +24,9 @@ from weaveipam.core.protocol.values import Pool
 SERVICES_LABEL = "weaveipam.io/services"
 """The label that stores `Pool.services`."""
 LAYER2_LABEL = "weaveipam.io/layer2"
-"""
-If `true`, and `SERVICES_LABEL` is `local`, the pool's mode is `layer2`.
-
-COMPAT(0.6.0, stored): that release does not announce an unknown mode, but announces such a pool as `local`.
-"""
+"""If `true`, and `SERVICES_LABEL` is `local`, the pool's mode is `layer2`."""
 BGP_LABEL = "weaveipam.io/bgp"
-"""
-If `true`, and `SERVICES_LABEL` is `none`, the pool's mode is `bgp`.
-
-COMPAT(0.10.0, stored): that release assigns the addresses of such a pool, but does not announce them.
-"""
+"""If `true`, and `SERVICES_LABEL` is `none`, the pool's mode is `bgp`."""
 MANUAL_LABEL = "weaveipam.io/manual"
 """The label that stores `Pool.manual` of a Service pool."""
 MASQUERADE_LABEL = "weaveipam.io/masquerade"
@@ -47,7 +40,7 @@ def text_labels(key: str, text: str) -> dict[str, str]:
     """
     Encodes arbitrary text as hexadecimal digits in the labels `KEY.0`, `KEY.1` and so on.
 
-    COMPAT(0.1.0, stored): the encoding dates from controllers that accepted only valid label values.
+    Each value is then a valid Kubernetes label value.
 
     >>> text_labels("k", "a=b")
     {'k.0': '613d62'}
@@ -128,8 +121,8 @@ _SERVICE_FORMATS = {**_FORMATS, "manual": _switch(MANUAL_LABEL)}
 """
 The formats for a Service pool.
 
-Such a pool is encoded with `manual` set, because earlier releases keep pods out of it in that way, and with
-its `service_selector` in place of `pod_selector`. So its own `manual` needs a label.
+Such a pool is always encoded with `manual` set, and with its `service_selector` in place of `pod_selector`.
+So its own `manual` needs a label.
 """
 
 FIELDS = (*_FORMATS, "service_selector")

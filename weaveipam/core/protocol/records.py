@@ -239,12 +239,7 @@ class ConfirmedBoot(Single):
 
 @dataclass(frozen=True, slots=True)
 class Frozen:
-    """
-    COMPAT(0.1.0, stored): a range that two daemons claimed with the same token.
-
-    This record is no longer written. When it is loaded, the range cools down, and the ring determines its
-    owner.
-    """
+    """COMPAT(0.1.0, stored): a range that two daemons claimed. `storage.migration` replaces the record."""
 
     raises_counter: ClassVar[bool] = False
     ring: RingId

@@ -36,7 +36,6 @@ from weaveipam.core.protocol.records import (
     Cooled,
     Cooling,
     Departing,
-    Frozen,
     LastResortRange,
     Leased,
     Lent,
@@ -192,13 +191,11 @@ class LocalState:
             self.loans.add_or_extend(lent, now + self.settings.unrenewed_loan_s)
         self._fill_spaces()
         self.cooldowns.restore(record for record in records if isinstance(record, Cooling))
-        frozen = [record for record in records if isinstance(record, Frozen)]  # COMPAT(0.1.0, stored)
-        for cooling in (record for record in records if isinstance(record, Cooling | Frozen)):
+        for cooling in (record for record in records if isinstance(record, Cooling)):
             self.start_cooldown(cooling.ring, cooling.range, now)
         self._reuse_order.restore(self.pools, (record for record in records if isinstance(record, Cooled)))
         self._restore_last_resort(record for record in records if isinstance(record, LastResortRange))
-        delete_frozen = Persist((), tuple(record.record_key for record in frozen), Durability.PROCESS)
-        return [*division, delete_frozen] if frozen else division
+        return division
 
     def _restore_last_resort(self, records: Iterable[LastResortRange]) -> None:
         """Loads the last-resort ranges, except addresses that were transferred during a downgrade."""

@@ -94,10 +94,9 @@ def name_record(local: LocalState, place: Place, allocation: Allocation | None =
     assert run is not None, "the address of the name has an owner"
     if allocation is None:
         return NameRecord(ring, address, run.token)
-    origin = inherited_from(allocation) or ("" if allocation.name else local.me.name)
-    # COMPAT(0.11.0, stored): after a downgrade, that release would take a gateway's record with its own name
-    # as proof that its disk is outdated.
-    origin = origin if belongs_to_node(allocation) else ""
+    origin = ""
+    if belongs_to_node(allocation):  # unlike a gateway, which any node may reserve again
+        origin = inherited_from(allocation) or ("" if allocation.name else local.me.name)
     return NameRecord(ring, address, run.token, replica_of(allocation), origin=origin)
 
 

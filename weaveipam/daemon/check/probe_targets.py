@@ -65,7 +65,7 @@ def targets_of(responses: MemberResponses) -> Iterator[dict[str, object]]:
         name, report = response.peer.name, response.response
         network = report.network if isinstance(report, MemberReport) else None
         if network is None:
-            yield _target(name, skipped=f"{name} runs an earlier release")
+            yield _target(name, skipped=f"{name} has not reported its network")
         elif not network.routes:
             yield _target(name, skipped=f"weaveipam routes does not run on {name}")
         elif any(finding.kind == "forwarding-off" for finding in network.findings):

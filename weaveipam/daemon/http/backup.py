@@ -111,7 +111,7 @@ async def _fetch_from_quorum(ask: Ask, node: str, wait_s: float) -> Sequence[Nam
 
 
 async def _fetch_from_holder(ask: Ask, holder: Peer, node: str, wait_s: float) -> NameList | None:
-    """Fetches all pages from one replica holder. Returns None if it is down or runs an older release."""
+    """Fetches all pages from one replica holder. Returns None if it does not respond."""
     pages: list[RecordPage] = []
     while not pages or pages[-1].continues_after is not None:
         query = GetReplicas(node, pages[-1].continues_after if pages else None)

@@ -558,7 +558,7 @@ _INTERNAL = {
         "POST /v1/cluster/pledges",
         list[responses.Pledge],
         "Ask members which Service ranges they keep for the controller. The result omits the members that do"
-        " not respond, that are missing a decision, or that run an earlier release.",
+        " not respond, or that are missing a decision.",
         _MEMBERS,
         schema.PLEDGERS,
         refusals=(404,),

@@ -8,11 +8,6 @@ that record into:
 - the *whole* record, which is the last complete `ConfigRecord` that was written, and
 - the *parts*, which are one record for each pool and network that has changed since then, and a `ConfigHead`
   with all remaining fields of the configuration.
-
-When the store is closed, it folds the parts back into a whole record.
-
-An older release that does not support parts refuses to start, and leaves the store unchanged. To allow a
-downgrade, no parts are written while such a daemon is a member, and none remain after a clean shutdown.
 """
 
 from __future__ import annotations
@@ -61,18 +56,16 @@ class StoredConfig:
     has_parts: bool = False
     """Whether the store has records of `PART_KINDS`."""
 
-    def write_whole(self, config: ClusterConfig | None) -> ConfigWrite:
+    def _write_whole(self, config: ClusterConfig | None) -> ConfigWrite:
         """Returns the changes that store `config` as one record without parts, or delete it if None."""
         record = None if config is None else ConfigRecord(config)
         return ConfigWrite({CONFIG_KEY: record}, self.has_parts, StoredConfig(config, config))
 
     def write(self, config: ClusterConfig | None) -> ConfigWrite:
-        """Returns the changes that store `config`, as parts if that is allowed and the config is large."""
+        """Returns the changes that store `config`, as parts if it is large."""
         whole, current = self.whole, self.current
-        # Parts require `by_majority`, because that flag is only set once all members run a release that
-        # supports them.
-        if whole is None or current is None or config is None or not config.by_majority or _is_small(config):
-            return self.write_whole(config)
+        if whole is None or current is None or config is None or _is_small(config):
+            return self._write_whole(config)
         head = ConfigHead(replace(config, pools=(), networks=()))
         records: dict[RecordKey, Record | None] = {head.record_key: head}
         for name, _, pool in differences(current.pools, config.pools):

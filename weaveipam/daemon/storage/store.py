@@ -259,11 +259,7 @@ class Store:
         return records
 
     def close(self) -> None:
-        """Folds the configuration's parts into one record, checkpoints the WAL, and closes the file."""
-        config, self._config = self._config, StoredConfig()
-        if config.has_parts and not self._failed:
-            with suppress(OSError, sqlite3.Error):  # on failure the parts remain, which this release can read
-                self._commit({}, config.write_whole(config.current), Durability.HOST, self._identity)
+        """Checkpoints the WAL, and closes the file."""
         self._connection.close()
 
     def _commit(

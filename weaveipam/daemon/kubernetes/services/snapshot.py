@@ -21,7 +21,12 @@ from weaveipam.kube.service_status import (
 from weaveipam.system import files
 
 FILE_NAME = "announced-services"
-"""The file in the data directory that stores the latest `Snapshot`, as JSON."""
+"""
+The file in the data directory that stores the latest `Snapshot`, as a JSON array.
+
+Its elements are the Services, an unused object, `servers`, `hosts`, `calico`, the addresses whose mode is
+`layer2` instead of `local`, and each Service's `backends`.
+"""
 PREREQUISITES_FILE = "prerequisites"
 """The file that stores `ElectionStateMachine.prerequisites`. It is separate, so that it can be deleted."""
 
@@ -60,10 +65,8 @@ class SnapshotWriter:
     def _encode(self, snapshot: Snapshot) -> str:
         self._encoded = {service.name: self._encode_service(service) for service in snapshot.services}
         services = ",".join(text for _, text in self._encoded.values())
-        # COMPAT(0.6.0, stored): that release ignores these two elements, and uses `local` mode.
         layer2 = layer2_addresses(entry for service in snapshot.services for entry in service.addresses)
         backends = {service.name: service.backends for service in snapshot.services}
-        # COMPAT(0.2.0, stored): that release expects the daemons' pods as the second element.
         others: list[object] = [{}, snapshot.servers, snapshot.hosts, snapshot.calico, layer2, backends]
         return f"[[{services}],{','.join(map(json.dumps, others))}]"
 
@@ -77,23 +80,31 @@ class SnapshotWriter:
 def read_snapshot(file: Path) -> Snapshot | None:
     """Returns the snapshot that a `SnapshotWriter` stored, or None if the file cannot be read."""
     try:
-        stored: Any = json.loads(file.read_bytes())
-        layer2 = set(stored[5] if stored[5:] else ())
+        entries, _, servers, hosts, calico, layer2, backends = _completed(json.loads(file.read_bytes()))
+        layer2 = set(layer2)
         services = [
             AnnouncedService(name, with_layer2((Announced(*entry) for entry in addresses), layer2), *more)
-            for name, addresses, *more in stored[0]
+            for name, addresses, *more in entries
         ]
-        backends = stored[6] if stored[6:] else {}
         services = [
             it._replace(announcers=announcers_from(it.announcers), backends=backends.get(it.name, 0))
             for it in services
         ]
-        # COMPAT(0.1.0, stored): that release stored none of these three fields.
-        servers, hosts, calico = (*stored[2:], (), (), ())[:3]
-        pods = {name: pod[0][0] for name, pod in stored[1].items() if pod[0]}
-        return Snapshot(services, servers and parse_addresses(servers), dict(hosts) or pods, tuple(calico))
+        return Snapshot(services, servers and parse_addresses(servers), dict(hosts), tuple(calico))
     except (OSError, ValueError, TypeError, LookupError, AttributeError):
         return None
+
+
+def _completed(stored: Sequence[Any]) -> list[Any]:
+    """
+    Returns the seven elements of a stored snapshot.
+
+    COMPAT(0.7.0, stored): later elements may be missing, and the second may have the pod of each member,
+    whose address stands in for `hosts`.
+    """
+    elements = [*stored, *((), {}, (), (), {})[len(stored) - 2 :]][:7]
+    elements[3] = elements[3] or {name: pod[0][0] for name, pod in stored[1].items() if pod[0]}
+    return elements
 
 
 def write_prerequisites(file: Path, prerequisites: Mapping[str, bool]) -> None:

@@ -18,6 +18,7 @@ from types import MappingProxyType
 from simulations.explorer import parked, weakened_rules
 from simulations.explorer.catalog import WORLDS
 from simulations.explorer.invariants import Invariant
+from simulations.explorer.old_release import before_switch
 from simulations.explorer.worlds import OperatorClaim, World, promise_steps
 from weaveipam.core.rules import Rules
 
@@ -57,7 +58,6 @@ _MINORITY_PROPOSAL = World(
     crashes_max=1,
     grants_max=1,
     decisions_max=1,
-    by_majority=True,
     script=("x grants 0 to b", "x crashes", "d proposes the removal of x", *promise_steps("d", "bc")),
 )
 """Only d has accepted its proposal to reclaim the addresses of x, so a quorum can still decide otherwise."""
@@ -71,12 +71,14 @@ Member a proposes to delete the pool, and continues without the promise of c, wh
 
 CASES: Mapping[str, Case] = MappingProxyType(
     {
-        "R1": Case(weakened_rules.IgnoresEarlierVotes(), WORLDS["again"]),
+        "R1": Case(weakened_rules.IgnoresEarlierVotes(), WORLDS["outvoted"]),
         "R2": Case(weakened_rules.TrustsFenced(), _SMALL),
         "R2-serves": Case(weakened_rules.TransfersToFenced(), _SMALL, (Invariant.NOTHING_LOST,)),
         "R3": Case(weakened_rules.WidensRemovalWithinBallot(), WORLDS["chain"]),
         "R4": Case(weakened_rules.RemovesByMajority(), _UNSEEN_GRANT),
-        "R4-alone": Case(weakened_rules.RemovesOnOneResponse(), World(seeds="abx", owners="ax")),
+        "R4-alone": Case(
+            weakened_rules.RemovesOnOneResponse(), before_switch(World(seeds="abx", owners="ax"))
+        ),
         "R4-affirmed": Case(weakened_rules.NeedsNoSurvivorList(), WORLDS["electors"]),
         "R4-half": Case(
             weakened_rules.LetsEitherHalfDecide(),
@@ -90,18 +92,22 @@ CASES: Mapping[str, Case] = MappingProxyType(
         ),
         "R7": Case(weakened_rules.RemovesRunningMembers(), replace(WORLDS["mistaken"], seeds="ax")),
         "admitted": Case(weakened_rules.AdmitsWithOneElector(), WORLDS["electors"]),
-        "enrols": Case(weakened_rules.AdmitsDuringDecision(), WORLDS["growing"]),
+        "enrols": Case(weakened_rules.AdmitsDuringDecision(), before_switch(WORLDS["growing"])),
         "uses": Case(
             weakened_rules.VacatesUsedAddresses(),
             World(seeds="ab", owners="b", users="b", extents=(None,)),
             _INSIDE_POOL,
         ),
         "votes": Case(weakened_rules.DiscardsAcceptedProposals(), WORLDS["both-grow"]),
-        "taken-up": Case(weakened_rules.RepeatsWithoutWithholding(), WORLDS["taken-up"], _INSIDE_POOL),
+        "taken-up": Case(
+            weakened_rules.RepeatsWithoutWithholding(), before_switch(WORLDS["taken-up"]), _INSIDE_POOL
+        ),
         "late-call": Case(weakened_rules.FollowsLastPrepare(), WORLDS["given-up"], _INSIDE_POOL),
-        "answer-stands": Case(weakened_rules.AcceptsAfterAdmitting(), WORLDS["growing"]),
+        "answer-stands": Case(weakened_rules.AcceptsAfterAdmitting(), before_switch(WORLDS["growing"])),
         "passed-over": Case(
-            weakened_rules.NewcomerAssumesOwnVoteWon(), WORLDS["passed-over"], (Invariant.AGREEMENT,)
+            weakened_rules.NewcomerAssumesOwnVoteWon(),
+            before_switch(WORLDS["passed-over"]),
+            (Invariant.AGREEMENT,),
         ),
         "admits": Case(
             weakened_rules.AdmitsEveryAcceptor(), WORLDS["unenrolled"], (Invariant.ELECTORS_KNOW_MEMBERS,)
@@ -110,7 +116,7 @@ CASES: Mapping[str, Case] = MappingProxyType(
         "new-electors": Case(
             weakened_rules.ElectsWithoutRoster(), WORLDS["new-electors"], (Invariant.ELECTORS_KNOW_MEMBERS,)
         ),
-        "closed": Case(weakened_rules.ReclaimsWithoutAllPromises(), replace(_UNSEEN_GRANT, by_majority=True)),
+        "closed": Case(weakened_rules.ReclaimsWithoutAllPromises(), _UNSEEN_GRANT),
         "absent": Case(weakened_rules.TransfersToAbsent(), parked.MARK_KNOWN),
         "renewed": Case(weakened_rules.ReclaimsUnrenewedTokens(), parked.MARK_UNKNOWN),
         "late-grant": Case(weakened_rules.AcceptsLateGrants(), WORLDS["late-grant"]),

@@ -24,7 +24,7 @@ from types import MappingProxyType
 
 from ring.address import Range
 from simulations.explorer import parked
-from simulations.explorer.old_release import OldProposal
+from simulations.explorer.old_release import OldProposal, before_switch
 from simulations.explorer.worlds import SETTLE, OperatorClaim, World, promise_steps
 from weaveipam.core.decisions.unanimous import UnanimousProposal
 
@@ -228,12 +228,7 @@ _FORCED = World(seeds="abx", owners="ax", crashes_max=1, claim=OperatorClaim.FOR
 """Operators may force the removal of a running member."""
 
 
-def _by_majority(world: World) -> World:
-    """Returns a copy of a world in which a quorum of the electors decides, instead of all members."""
-    return replace(world, by_majority=True)
-
-
-_FAULTLESS = _by_majority(World(seeds="abc", owners="a", crashes_max=0, grants_max=0, decisions_max=1))
+_FAULTLESS = World(seeds="abc", owners="a", crashes_max=0, grants_max=0, decisions_max=1)
 """A template with three electors, in which no member crashes and no address is granted."""
 
 _TWO_POOLS = replace(_FAULTLESS, proposers="ab", extents=(Range(0, 2),))
@@ -261,78 +256,72 @@ _EXCLUDED = replace(
 )
 """A quorum may exclude an address from the pool, which its owner may then grant to the third member, c."""
 
-_NEW_ELECTORS = _by_majority(
-    World(
-        seeds="a",
-        newcomers="bcn",
-        owners="a",
-        crashing="a",
-        crashes_max=1,
-        grants_max=0,
-        idle_decisions_max=1,
-        script=(
-            *(f"{name} asks to be admitted" for name in "bcn"),
-            SETTLE,
-            "a proposes a decision",
-            *promise_steps("a", "bc"),
-        ),
-    )
+_NEW_ELECTORS = World(
+    seeds="a",
+    newcomers="bcn",
+    owners="a",
+    crashing="a",
+    crashes_max=1,
+    grants_max=0,
+    idle_decisions_max=1,
+    script=(
+        *(f"{name} asks to be admitted" for name in "bcn"),
+        SETTLE,
+        "a proposes a decision",
+        *promise_steps("a", "bc"),
+    ),
 )
 """The only elector is about to make b and c electors, but they do not know the fourth member, n."""
 
-_MISSED = _by_majority(
-    World(
-        seeds="abc",
-        owners="a",
-        proposers="a",
-        receivers="b",
-        extents=(None, Range(0, 1)),
-        crashes_max=0,
-        grants_max=1,
-        script=(
-            "a grants 0 to b",
-            "b hears from a: 0",
-            *_ALL_WITHHOLD,
-            "c hears from a: accept",
-            "a hears from c: I have accepted",
-            "c hears from a: decision 1",
-            "a proposes a pool",
-        ),
-    )
+_MISSED = World(
+    seeds="abc",
+    owners="a",
+    proposers="a",
+    receivers="b",
+    extents=(None, Range(0, 1)),
+    crashes_max=0,
+    grants_max=1,
+    script=(
+        "a grants 0 to b",
+        "b hears from a: 0",
+        *_ALL_WITHHOLD,
+        "c hears from a: accept",
+        "a hears from c: I have accepted",
+        "c hears from a: decision 1",
+        "a proposes a pool",
+    ),
 )
 """The pool is deleted and created again, and b, the former owner of its address, misses both decisions."""
 
-_LOST_MAJORITY = _by_majority(
-    World(
-        seeds="abc",
-        newcomers="n",
-        owners="a",
-        users="c",
-        crashing="ab",
-        proposers="bcn",
-        grants_max=0,
-        extents=(Range(0, 2),),
-        script=(
-            "n asks to be admitted",
-            SETTLE,
-            "c proposes a pool",
-            *promise_steps("c", "b"),
-            "c waits no longer",
-            "b hears from c: accept",
-            "b proposes a pool",
-            *promise_steps("b", "a"),
-            "b waits no longer",
-            "a hears from b: accept",
-            "b hears from a: I have accepted",
-            "c hears from b: decision 1",
-            "b hears from c: decision 0",
-            "a crashes",
-            "b crashes",
-            "n proposes the removal of a and b",
-            *promise_steps("n", "c"),
-            "c hears from n: accept",
-        ),
-    )
+_LOST_MAJORITY = World(
+    seeds="abc",
+    newcomers="n",
+    owners="a",
+    users="c",
+    crashing="ab",
+    proposers="bcn",
+    grants_max=0,
+    extents=(Range(0, 2),),
+    script=(
+        "n asks to be admitted",
+        SETTLE,
+        "c proposes a pool",
+        *promise_steps("c", "b"),
+        "c waits no longer",
+        "b hears from c: accept",
+        "b proposes a pool",
+        *promise_steps("b", "a"),
+        "b waits no longer",
+        "a hears from b: accept",
+        "b hears from a: I have accepted",
+        "c hears from b: decision 1",
+        "b hears from c: decision 0",
+        "a crashes",
+        "b crashes",
+        "n proposes the removal of a and b",
+        *promise_steps("n", "c"),
+        "c hears from n: accept",
+    ),
 )
 """Two of three electors have assigned a new address to the third, c, and crash before c learns of it."""
 
@@ -441,32 +430,30 @@ _TOMBSTONE_DROPPED = replace(
 b and c have replaced a name's tombstone with a complete list of names, but a still has the stale record.
 """
 
-_NAME_OF_OLD_ELECTOR = _by_majority(
-    World(
-        seeds="c",
-        newcomers="ab",
-        owners="c",
-        users="ac",
-        proposers="ac",
-        names=True,
-        crashes_max=0,
-        grants_max=0,
-        idle_decisions_max=1,
-        script=(
-            "a asks to be admitted",
-            "b asks to be admitted",
-            SETTLE,
-            *_NAME_CLAIMED,
-            "c allocates 0",
-            "c proposes a decision",
-            SETTLE,
-            *_TAKEOVER_PROPOSED,
-        ),
-    )
+_NAME_OF_OLD_ELECTOR = World(
+    seeds="c",
+    newcomers="ab",
+    owners="c",
+    users="ac",
+    proposers="ac",
+    names=True,
+    crashes_max=0,
+    grants_max=0,
+    idle_decisions_max=1,
+    script=(
+        "a asks to be admitted",
+        "b asks to be admitted",
+        SETTLE,
+        *_NAME_CLAIMED,
+        "c allocates 0",
+        "c proposes a decision",
+        SETTLE,
+        *_TAKEOVER_PROPOSED,
+    ),
 )
 """The only elector stored a name before a and b became electors. Those two now form a quorum on their own."""
 
-_UNANIMOUS: Mapping[str, World] = MappingProxyType(
+WORLDS: Mapping[str, World] = MappingProxyType(
     {
         "three": World(seeds="abx", owners="bxa", decisions_max=2, grants_max=2, coalesces=True),
         "four": World(seeds="abcx", owners="cxa", grants_max=1),
@@ -478,7 +465,7 @@ _UNANIMOUS: Mapping[str, World] = MappingProxyType(
         "electors": _ELECTORS,
         "growing": _GROWING,
         "passed-over": _PASSED_OVER,
-        "unenrolled": _UNKNOWN_NEWCOMER,
+        "unenrolled": before_switch(_UNKNOWN_NEWCOMER),
         "doubled": _DUPLICATE_MESSAGES,
         "chain": _CHAIN,
         "two-ask": _CRASHED_PROPOSER,
@@ -549,21 +536,8 @@ _UNANIMOUS: Mapping[str, World] = MappingProxyType(
             script=("x allocates 0",),
         ),
         "taken-up": _REPEATED_DELETION,
-        "both-grow": _BOTH_GROW,
-        "given-up": _ABANDONED_DELETION,
-    }
-)
-"""The worlds in which every decision needs all members, as in release 0.1.0."""
-
-WORLDS: Mapping[str, World] = MappingProxyType(
-    {
-        **_UNANIMOUS,
-        **{
-            f"{name}-majority": _by_majority(world)
-            for name, world in _UNANIMOUS.items()
-            if name
-            not in {"both-grow", "given-up", "unenrolled"}  # a quorum decides during their scripted steps
-        },
+        "both-grow": before_switch(_BOTH_GROW),
+        "given-up": before_switch(_ABANDONED_DELETION),
         "two-pools": _TWO_POOLS,
         "outvoted": _OUTVOTED,
         "owner-away": _OWNER_UNREACHABLE,

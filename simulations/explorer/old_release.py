@@ -11,6 +11,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import Any
 
+from simulations.explorer.worlds import World
 from weaveipam.core.decisions.acceptor import RingsById
 from weaveipam.core.decisions.ballot import Proposal
 from weaveipam.core.decisions.unanimous import UnanimousProposal
@@ -33,3 +34,8 @@ class OldProposal(UnanimousProposal):
             return proposal
         command = replace(proposal.command, by_majority=False, all_promised=False, absent=None)
         return replace(proposal, command=command)
+
+
+def before_switch(world: World) -> World:
+    """Returns a copy of a world whose cluster has not switched to majority decisions yet."""
+    return replace(world, unanimous=(OldProposal,))

@@ -59,7 +59,6 @@ PARKED = World(
     rounds_max=1,
     decisions_max=3,
     idle_decisions_max=1,
-    by_majority=True,
     script=_MARKED,
 )
 """x owns the only address, and does not know yet that p is marked as absent."""

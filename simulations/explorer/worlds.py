@@ -17,7 +17,6 @@ from enum import Enum
 from ring.address import Range
 from ring.ring import Peer, Ring, Run, Token
 from simulations.explorer.member import POOL, RING, Member
-from simulations.explorer.old_release import OldProposal
 from weaveipam.core.decisions.acceptor import AcceptorState
 from weaveipam.core.decisions.ballot import Proposal
 from weaveipam.core.protocol.decisions import first_config
@@ -87,14 +86,10 @@ class World:
     """How often a proposer may send `Prepare` in one ballot. It repeats that while addresses are in use."""
     names: bool = False
     """Whether each address represents a sticky name, which the electors must store before it is used."""
-    by_majority: bool = False
-    """Whether a quorum of the electors decides from the start. Otherwise all members must agree."""
     marked: str = ""
-    """
-    The members that decisions may mark as absent. If empty, that feature is disabled, as in release 0.3.0.
-    """
-    unanimous: tuple[type[Proposal], ...] = (OldProposal,)
-    """The kinds of ballot that proposers may start while decisions must be unanimous."""
+    """The members that decisions may mark as absent. If empty, that feature is disabled."""
+    unanimous: tuple[type[Proposal], ...] = ()
+    """The kinds of ballot before the switch to majority decisions. If empty, the world starts after it."""
     script: tuple[str, ...] = ()
     """
     The steps that are executed before the search starts.
@@ -116,7 +111,7 @@ class World:
             Run(address, address + 1, Token(0, 0), peer, peer) for address, peer in enumerate(owners)
         )
         config = replace(
-            first_config(genesis), by_majority=self.by_majority, absent=() if self.marked else None
+            first_config(genesis), by_majority=not self.unanimous, absent=() if self.marked else None
         )
         return tuple(
             Member(replace(AcceptorState.new(peer, genesis), config=config), ring) for peer in self.peers

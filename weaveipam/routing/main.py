@@ -23,7 +23,8 @@ from weaveipam.client.routes_client import RoutesClient
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.reports import Level, LoggedProblem, Report
-from weaveipam.routing.check.inspection import AppliedRouting, HostInspector
+from weaveipam.routing.check.applied import AppliedRouting
+from weaveipam.routing.check.inspection import NetworkInspector
 from weaveipam.routing.check.server import remove_socket, serve
 from weaveipam.routing.check.transit import Sources
 from weaveipam.routing.check.tunnel_sources import ROUND_S, TunnelSources
@@ -129,7 +130,7 @@ class RoutesLoop:
         self._tracking = TunnelTracking(config.track_tunnel, log)
         self._filter_due = threading.Event()
         self._probe_sources = Sources()
-        self._inspector = HostInspector(
+        self._inspector = NetworkInspector(
             config,
             log,
             self._repair,

@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 
 from ring.ring import Peer
 from support.cluster import Cluster, MakeCluster, MakePool
 from weaveipam.core.gossip.versions import INCOMPATIBLE_S, REPORT_INTERVAL_S, REPORTS_MAX
 from weaveipam.core.protocol import codec
-from weaveipam.core.protocol.effects import Effect, Report
+from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.requests.conflicts import GetCheck
 from weaveipam.core.protocol.values import Endpoint
 
 
-def receive(cluster: Cluster, sender: Peer, version: int) -> tuple[Effect, ...]:
+def receive(cluster: Cluster, sender: Peer, version: int) -> Any:
     """Gives daemon `a` a packet of another release, and returns the effects."""
     header = Header(bytes(8), sender, Endpoint(sender.name, 1), version)
     packet = bytes((version,)) + codec.encode_packet(header, ())[1:]

@@ -6,7 +6,8 @@ from ipaddress import ip_network
 from typing import Any
 
 from weaveipam.core.protocol.reports import Level, LoggedProblem
-from weaveipam.routing.check.inspection import AppliedRouting, is_relevant
+from weaveipam.routing.check.applied import AppliedRouting
+from weaveipam.routing.check.inspection import is_relevant
 from weaveipam.routing.pods.owners import read
 
 

@@ -13,6 +13,7 @@ from simulations.explorer.cases import CASES
 from simulations.explorer.catalog import WORLDS
 from simulations.explorer.graph import Graph
 from simulations.explorer.invariants import Checker, Invariant
+from simulations.explorer.old_release import before_switch
 from simulations.explorer.search import breadth_first
 from simulations.explorer.worlds import OperatorClaim, World, pool
 from weaveipam.core.rules import RULES, Rules
@@ -20,7 +21,7 @@ from weaveipam.core.rules import RULES, Rules
 BROKEN = (
     (
         Invariant.ONE_OWNER,
-        CASES["R7"].world,
+        before_switch(CASES["R7"].world),
         weakened_rules.RemovesRunningMembers(),
         "1 has two owners: a and x",
     ),
@@ -44,13 +45,13 @@ BROKEN = (
     ),
     (
         Invariant.AGREEMENT,
-        CASES["R7"].world,
+        before_switch(CASES["R7"].world),
         weakened_rules.RemovesRunningMembers(),
         "disagree about what was decided",
     ),
     (
         Invariant.STOPS_ONLY_IF_REMOVED,
-        WORLDS["four"],
+        before_switch(WORLDS["four"]),
         weakened_rules.RemovesOnOneResponse(),
         "has stopped, and no member removes it",
     ),

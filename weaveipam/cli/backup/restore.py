@@ -28,10 +28,12 @@ from weaveipam.cli.backup.members import Members, read_members
 from weaveipam.cli.backup.node_blocks import Blocks, is_predictable, predict_blocks, read_blocks
 from weaveipam.cli.backup.pools import PoolRestorer
 from weaveipam.cli.cluster_requests import require_current_pools
-from weaveipam.cli.common import note, require_daemon
-from weaveipam.cli.records.claimer import keys_of
+from weaveipam.cli.common import ask, note, require_daemon
+from weaveipam.cli.records.cluster_map import ClusterMap
 from weaveipam.cli.records.listing import AllocationIndex, list_reachable, ready_status
+from weaveipam.cli.records.predict import keys_of
 from weaveipam.cli.records.results import Outcome, Result
+from weaveipam.client import api
 from weaveipam.core.protocol.wording import listed
 from weaveipam.integrations.migration.allocation_records import AllocationRecord
 
@@ -88,7 +90,8 @@ def restore_backup(
     # In the backup's own cluster, the missing keys of other nodes were probably released on purpose.
     restorer.prepare(backup, Addresses.of([*missing_selected, *(missing_unselected if is_rebuilt else ())]))
     blocks = _determine_node_blocks(restorer, members, dry_run=dry_run)
-    claimer = BackupClaimer(members, restorer.pools, blocks, nodes, dry_run=dry_run)
+    cluster = ClusterMap(restorer.pools, ask(api.ring()), members.running)
+    claimer = BackupClaimer(members, restorer.pools, cluster, blocks, nodes, dry_run=dry_run)
     results = claimer.claim_all(selected, existing)
     failed = [
         allocation

@@ -107,34 +107,65 @@ def orphaned_allocations(
     """
     Returns the sticky names and durable allocations that removed members had, or were transferring.
 
-    If a release has not reached the electors, two records can contain the same address or the same key. The
-    later record then wins. An allocation that the removed member had itself inherited is labelled with its
-    origin, because the decision carries only the allocation, and not its record. If several nodes are
-    removed, their own allocations are labelled too, because an heir's ring may not show who had them.
+    If a release has not reached the electors, two records can contain the same key or the same address. The
+    later record then wins.
     """
     has_several_nodes = len({peer.name for peer in removed}) > 1
-    candidates: list[_Orphan] = []
+    orphans: list[_Orphan] = []
     for record in records:
         run = rings.get(record.ring, EMPTY).at(record.address.start)
-        if record.kept is None or run is None or not (run.owner in removed or run.author in removed):
+        if record.kept is None or run is None:
+            continue  # the record preserves nothing, or its address is in no pool
+        holder = _removed_holder(record, run, removed)
+        if holder is None or _may_have_been_released(record, record.kept, rings, removed):
             continue
-        if run.owner not in removed and not is_name_place(record.place) and record.token >= run.token:
-            continue  # the receiver has replicated the record since the transfer
-        # COMPAT(0.2.0, stored): electors of that release stored no ends, so their records (`number` 0) may be
-        # stale. An address that a remaining member owns is then the only sign of a release.
-        if record.number or all(owner in removed for owner in owners_of(record.kept, rings)):
-            origin = run.owner if record.origin == run.owner.name else None
-            is_own = record.origin in {"", run.owner.name, run.author.name}
-            kept = record.kept if is_own else as_inherited(record.kept, record.origin)
-            if has_several_nodes and not kept.is_idle:
-                kept = as_inherited(kept, run.owner.name if run.owner in removed else run.author.name)
-            candidates.append(_Orphan(kept, run.token == record.token, origin))
-    candidates = _without_reallocated_keys(candidates)
-    allocations = [orphan.allocation for orphan in candidates]
-    if _may_overlap(allocations):
-        ranked = sorted(candidates, key=lambda each: (each.is_current, each.allocation.since), reverse=True)
-        allocations = _without_overlaps(orphan.allocation for orphan in ranked)
+        allocation = record.kept
+        # A decision carries only the allocation, and not its record, so the origin becomes a label.
+        if _was_inherited(record, run):
+            allocation = as_inherited(allocation, record.origin)
+        if has_several_nodes and not allocation.is_idle:  # an heir's ring may not show which node had it
+            allocation = as_inherited(allocation, holder.name)
+        origin = run.owner if record.origin == run.owner.name else None
+        orphans.append(_Orphan(allocation, run.token == record.token, origin))
+    allocations = _without_reallocated_addresses(_without_reallocated_keys(orphans))
     return tuple(sorted(allocations, key=_place_order))
+
+
+def _removed_holder(record: NameRecord, run: Run, removed: Collection[Peer]) -> Peer | None:
+    """Returns the removed member that may have had a record's allocation. `run` covers the record's place."""
+    if run.owner in removed:
+        return run.owner
+    if run.author not in removed:
+        return None  # only remaining members have had the address since
+    # A removed member was transferring the address to a remaining one, so the grant may be lost.
+    has_arrived = not is_name_place(record.place) and record.token >= run.token
+    return None if has_arrived else run.author
+
+
+def _may_have_been_released(
+    record: NameRecord, allocation: Allocation, rings: Mapping[RingId, Ring], removed: Collection[Peer]
+) -> bool:
+    """
+    Returns whether a record may have outlived its allocation without a tombstone.
+
+    COMPAT(0.2.0, stored): electors stored no tombstones, and their records have no `number`. An address that
+    a remaining member owns is then the only sign of a release.
+    """
+    return not record.number and any(owner not in removed for owner in owners_of(allocation, rings))
+
+
+def _was_inherited(record: NameRecord, run: Run) -> bool:
+    """Returns whether a record's key belongs to a node that neither owns nor has transferred its address."""
+    return record.origin not in {"", run.owner.name, run.author.name}
+
+
+def _without_reallocated_addresses(orphans: Sequence[_Orphan]) -> list[Allocation]:
+    """Returns the allocations. Of two with the same address, the current or else the later one stays."""
+    allocations = [orphan.allocation for orphan in orphans]
+    if not _may_overlap(allocations):
+        return allocations
+    ranked = sorted(orphans, key=attrgetter("is_current", "allocation.since"), reverse=True)
+    return _without_overlaps(orphan.allocation for orphan in ranked)
 
 
 def _without_reallocated_keys(orphans: list[_Orphan]) -> list[_Orphan]:
@@ -246,32 +277,53 @@ def assign_contested(
     """
     Returns the addresses, by heir, of the preserved allocations that conflict with a remaining member's key.
 
-    Such a key dates from before that member's own removal, so it must not displace the record. Its pod may
-    still be running, though. So another member becomes the heir, and both keep reporting the duplicate IP.
-    If there is none, the record is reported as lost, because the pod's addresses must not become free.
+    A member that uses such an address is either a *claimant*, whose key may be the record's own allocation,
+    or a *rival*. A rival's key dates from before that member's own removal, so it must not displace the
+    record. An allocation without rivals is omitted, because `assign_heirs` is right for it.
     """
     contested = _overlapping(kept, merge_spans(chain(*foreign_uses.values()))) if foreign_uses else ()
     if not contested:
         return {}
     origins = {record.place: record.origin for record in records if record.origin}
-    used = {user: {span.ring: span.ranges for span in spans} for user, spans in foreign_uses.items()}
+    uses = {user: {span.ring: span.ranges for span in spans} for user, spans in foreign_uses.items()}
     remaining = frozenset(members)
     spans_by_heir: dict[Peer, list[RingRanges]] = {}
     for allocation in contested:
         ranges = allocation.ranges
-        users = [user for user in used if any(meeting(used[user].get(ring, ()), at) for ring, at in ranges)]
         runs = [(ring, run) for ring, part in ranges for run in rings.get(ring, EMPTY).within(part)]
         taken = [(ring, run) for ring, run in runs if run.owner not in remaining]
         origin = origins.get(record_place(allocation), "")
-        rightful = [user for user in users if _may_have_original(user, used[user], taken, origin)]
-        if rightful != users:
-            owners = (run.owner for _, run in reversed(runs) if run.owner in remaining)
-            uninvolved = (member for member in members if member not in users)
-            heir = next(chain(owners, sorted(remaining.intersection(rightful)), uninvolved), None)
-            if heir is None or (heir in users and heir not in rightful):
-                continue
+        users = {user for user in uses if any(meeting(uses[user].get(ring, ()), at) for ring, at in ranges)}
+        claimants = {user for user in users if _may_have_original(user, uses[user], taken, origin)}
+        rivals = users - claimants
+        if not rivals:
+            continue
+        owners = [run.owner for _, run in runs if run.owner in remaining]
+        if heir := _heir_despite_rivals(rivals, owners, claimants & remaining, members):
             spans_by_heir.setdefault(heir, []).extend(RingRanges(ring, (part,)) for ring, part in ranges)
     return {heir: merge_spans(spans) for heir, spans in spans_by_heir.items()}
+
+
+def _heir_despite_rivals(
+    rivals: Collection[Peer], owners: Sequence[Peer], claimants: Collection[Peer], members: Sequence[Peer]
+) -> Peer | None:
+    """
+    Returns the heir of an allocation whose addresses rivals use, or None if only a rival could inherit it.
+
+    A rival's pod may still be running. With another heir, both members keep reporting the duplicate IP.
+    Without one, the record is reported as lost, because the pod's addresses must not become free.
+
+    Args:
+        rivals: The members that must not inherit the allocation.
+        owners: The remaining members that already own a part of the allocation, in the order of its ranges.
+        claimants: The remaining members that may have the original allocation.
+        members: All remaining members.
+    """
+    if owners:  # a decision takes no address from a remaining member
+        return None if owners[-1] in rivals else owners[-1]
+    if claimants:  # the heir compares the record with its own allocation
+        return min(claimants)
+    return next((member for member in members if member not in rivals), None)
 
 
 def _overlapping(allocations: Sequence[Allocation], spans: Iterable[RingRanges]) -> list[Allocation]:

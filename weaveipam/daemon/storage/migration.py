@@ -31,12 +31,12 @@ def migrate(opened: Opened) -> Opened:
     """
     records = opened.records
     frozen = [record for record in records if isinstance(record, Frozen)]
-    updates = (
+    updates: tuple[Record, ...] = (
         *_dated_names(records, int(time.time())),
         *_durable_allocations(records),
-        *_cooldowns(frozen, records),
+        *(_cooldowns(records) if frozen else ()),
     )
-    if not updates and not frozen:
+    if not updates:
         return opened
     try:
         opened.store.write([Persist(updates, tuple(it.record_key for it in frozen), Durability.HOST)])
@@ -70,15 +70,13 @@ def _durable_allocations(records: Sequence[Record]) -> Iterator[Leased]:
             yield replace(record, allocation=record.allocation._replace(durable=True))
 
 
-def _cooldowns(frozen: Sequence[Frozen], records: Sequence[Record]) -> Iterator[Cooling]:
+def _cooldowns(records: Sequence[Record]) -> Iterator[Cooling]:
     """
     Yields the cooldowns that replace `Frozen` records. The ring determines the owner of their ranges.
 
     COMPAT(0.1.0, stored): two daemons could claim a range with the same token, and both then froze it.
     """
-    if not frozen:
-        return
     # A cooldown's key is its first address, so a new one must include any that it overwrites.
-    cooling = (record for record in records if isinstance(record, Cooling))
-    for ring, ranges in by_ring((record.ring, record.range) for record in (*frozen, *cooling)).items():
+    spans = [(record.ring, record.range) for record in records if isinstance(record, Frozen | Cooling)]
+    for ring, ranges in by_ring(spans).items():
         yield from (Cooling(ring, addresses) for addresses in union(ranges))

@@ -15,8 +15,7 @@ import errno
 import socket
 import time
 from collections.abc import Collection, Mapping, Sequence
-from ipaddress import ip_address, ip_interface
-from typing import Any
+from ipaddress import ip_interface
 
 from pyroute2.netlink.rtnl import RTM_NEWADDR
 
@@ -26,6 +25,7 @@ from weaveipam.core.protocol.keys import node_key
 from weaveipam.routing.check.echo import SMALL_BYTES, Echo, measure
 from weaveipam.routing.check.flow_diagnosis import Path, judge_paths
 from weaveipam.routing.check.packet_loss import COMMON_MTUS, ProbeResult
+from weaveipam.routing.check.request import Target
 from weaveipam.routing.check.transit import Sources
 from weaveipam.routing.kernel.addresses import RT_SCOPE_HOST, address_request, expiry_attributes
 from weaveipam.routing.kernel.netlink import Netlink, Request
@@ -95,7 +95,7 @@ class Prober:
         view: View,
         prefixes: Sequence[Prefix],
         mtu: int,
-        targets: Sequence[Any],
+        targets: Sequence[Target],
         failing: Collection[str],
     ) -> list[ProbeResult]:
         """
@@ -108,20 +108,18 @@ class Prober:
         results: list[ProbeResult] = []
         echoes: dict[tuple[str, int], Echo] = {}
         for target in targets:
-            name, addresses = str(target["node"]), map(ip_address, target["addresses"])
+            name = target.node
             routed = {
                 int(address.version): address
-                for address in addresses
+                for address in target.addresses
                 if any(address in network for network in prefixes)
             }
             for version in sorted({prefix.version for prefix in prefixes}):
-                skipped = str(target["skipped"]) or self._why_skipped(
-                    view.name, name, version, sources, routed
-                )
+                skipped = target.skipped or self._why_skipped(view.name, name, version, sources, routed)
                 results.append(ProbeResult(name, version, mtu, skipped=skipped))
                 if not skipped:
                     echoes[name, version] = Echo(sources[version], routed[version], mtu)
-        forwards = {target["node"]: target.get("forwards", True) for target in targets}
+        forwards = {target.node: target.forwards for target in targets}
         try:
             pinged = _measure(echoes, view.nodes).items()
             paths = [Path(echoes[pair], it, it.node in failing, forwards[it.node]) for pair, it in pinged]

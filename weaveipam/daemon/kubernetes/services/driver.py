@@ -31,9 +31,10 @@ from weaveipam.core.protocol.requests.status import (
     ServicePools,
 )
 from weaveipam.core.protocol.values import MemberState
-from weaveipam.daemon.kubernetes.services.announcement_table import AnnouncementTable, Summary
+from weaveipam.daemon.kubernetes.services.announcement_table import AnnouncementTable
 from weaveipam.daemon.kubernetes.services.cache import ServiceCache
 from weaveipam.daemon.kubernetes.services.events import AnnouncingEvents
+from weaveipam.daemon.kubernetes.services.failure_mode import FAILED, FailureMode
 from weaveipam.daemon.kubernetes.services.model import Advertising, AnnouncedService, ServedAddress
 from weaveipam.daemon.kubernetes.services.outages import AnnouncementState, OutageTimer
 from weaveipam.daemon.kubernetes.services.presence import ClusterView
@@ -58,9 +59,6 @@ from weaveipam.system.tasks import Work, restarting
 
 PAUSE_FACTOR = 4
 """The pause after an election, as a multiple of the CPU time that it took. A new report ends the pause."""
-FAILED = "the election on this node has failed because of a bug"
-SAME_BUG_S = 10.0
-"""Seconds within which gossip shows that the bug in this node's election has hit the other nodes too."""
 STORE_S = 5.0
 """Minimum seconds between two writes of the snapshot to disk."""
 
@@ -125,15 +123,11 @@ class ElectionDriver:
         self._unknown = OutageTimer()
         self._events = AnnouncingEvents(client, name, self._services.metadata_of)
         self._name = name
-        self._last_table: AnnouncementTable | None = None
-        """The latest result that a step has produced."""
-        self._substitute: AnnouncementTable | None = None
-        """What is served from a failure of the election until its next step."""
-        self._failing_since = math.inf
+        self._failure = FailureMode(name)
 
     @property
     def _table(self) -> AnnouncementTable:
-        return self._substitute or self._state.table
+        return self._failure.table(self._state.table)
 
     def has(self, address: str) -> bool:
         """Returns whether an address, in canonical form, belongs to a Service."""
@@ -171,7 +165,7 @@ class ElectionDriver:
     @property
     def why_outdated(self) -> str:
         """Why the results of `served` are unknown or may be outdated. Empty if they are current."""
-        return FAILED if self._substitute else self._state.table.why
+        return FAILED if self._failure.is_failing else self._state.table.why
 
     async def addresses_of(self, service: str) -> list[str]:
         """Returns the addresses of a Service, which are none if weaveipam does not serve it."""
@@ -230,7 +224,9 @@ class ElectionDriver:
             self._due.set()
         reported_at = self._report[1]
         async with self._stepped:
-            await self._stepped.wait_for(lambda: self._substitute or self._inputs.reported_at >= reported_at)
+            await self._stepped.wait_for(
+                lambda: self._failure.is_failing or self._inputs.reported_at >= reported_at
+            )
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(wait_s):
                     await self._stepped.wait_for(lambda: self._table.version != after)
@@ -301,23 +297,13 @@ class ElectionDriver:
         self._addresses = {}
 
     async def _step_down(self) -> None:
-        """
-        Leaves this node's addresses to the other nodes until the election works again.
-
-        Without a result, `weaveipam routes` lets the addresses expire, as it does while the daemon is down.
-        If no other node can take over, because the same bug has hit all of them, the last result stays.
-        It is discarded once another node may have acted on a newer one.
-        """
-        self._failing_since = min(self._failing_since, time.monotonic())
+        """Leaves this node's addresses to the other nodes, if they can serve them, until a step succeeds."""
         listed = await self._ask(GetMembers())
         members = listed.members if isinstance(listed, MemberList) else ()
         others = (it for it in members if it.state is MemberState.ALIVE and it.peer.name != self._name)
         has_successor = any((profile := decode_profile(it.profile)) and profile.is_running for it in others)
-        if has_successor and time.monotonic() > self._failing_since + SAME_BUG_S:
-            self._last_table = None
-        unknown = AnnouncementTable(Summary(self._name, known=False, why=FAILED))
         async with self._stepped:
-            self._substitute = unknown if has_successor else self._last_table or unknown
+            self._failure.fail(time.monotonic(), has_successor=has_successor)
             self._stepped.notify_all()
         for own in (it for it in members if it.is_self):
             await self._ask(SetProfile(paused_profile(own.profile)))
@@ -345,9 +331,7 @@ class ElectionDriver:
         inputs, hosts, prerequisites = await self._read_inputs(), state.hosts, state.prerequisites
         async with self._stepped:
             outcome = await asyncio.to_thread(state.step, inputs, time.monotonic())
-            self._substitute, self._failing_since = None, math.inf
-            if state.table.is_known:
-                self._last_table = state.table
+            self._failure.succeed(state.table)
             self._publish(outcome)
             if inputs.report is not None:
                 self._events.update(state.results, inputs.report.local.held, outcome.addresses)

@@ -102,7 +102,7 @@ def _completed(stored: Sequence[Any]) -> list[Any]:
     COMPAT(0.7.0, stored): later elements may be missing, and the second may have the pod of each member,
     whose address stands in for `hosts`.
     """
-    elements = [*stored, *((), {}, (), (), {})[len(stored) - 2 :]][:7]
+    elements: list[Any] = [*stored, *((), {}, (), (), {})[len(stored) - 2 :]][:7]
     elements[3] = elements[3] or {name: pod[0][0] for name, pod in stored[1].items() if pod[0]}
     return elements
 

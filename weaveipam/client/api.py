@@ -68,7 +68,7 @@ ANNOUNCEMENTS: Call[responses.Announcements] = _call("GET", "announcements")
 CONFLICTS: Call[responses.Conflicts] = _call("GET", "conflicts")
 CHECK: Call[list[responses.Problem]] = _call("GET", "check")
 PROBE: Call[responses.ClusterCheck] = _call("POST", "cluster", "probe")
-AUDIT: Call[list[responses.KubernetesFinding]] = _call("GET", "cluster", "audit")
+AUDIT: Call[list[responses.ClusterProblem]] = _call("GET", "cluster", "audit")
 
 
 def cluster_check(*, cached: bool = False, wait_s: float | None = None) -> Call[responses.ClusterCheck]:

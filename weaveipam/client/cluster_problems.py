@@ -4,8 +4,7 @@ Combines the reports of all members into one list of problems, in which each cau
 The daemon that serves `/v1/cluster/check` does this, and clients display the result. Some problems become
 visible only here, such as a full pool, or members that run different releases.
 
-The input is the response of that route without its `problems`, so that the command line can also complete the
-responses of earlier releases. A *silent* member is one that did not respond.
+The input is the response of that route without its `problems`. A *silent* member is one that did not respond.
 """
 
 from __future__ import annotations
@@ -44,8 +43,8 @@ class ClusterProblem(Problem):
 
     @classmethod
     def of(cls, document: Document, nodes: Iterable[str] = ()) -> ClusterProblem:
-        """Converts a problem or a Kubernetes finding from the HTTP API of any release."""
-        advice = " ".join(document["steps"]) if "steps" in document else document.get("cure")
+        """Converts a problem or a Kubernetes finding from the HTTP API."""
+        advice = " ".join(document["steps"]) if "steps" in document else None
         return cls(
             document["kind"],
             document["detail"],

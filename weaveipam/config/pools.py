@@ -157,7 +157,7 @@ def _read_labels(table: Table) -> tuple[dict[str, Any], dict[str, str]]:
     if isinstance(mode := table.get("services"), str) and mode:
         labels[SERVICES_LABEL] = mode  # it determines which other labels are settings
     settings, others = split_labels(labels)
-    others.pop(BGP_LABEL, None)  # the mode has been changed since 0.10.0 exported the pool
+    others.pop(BGP_LABEL, None)  # left over if the mode was edited after the export
     return settings, others
 
 

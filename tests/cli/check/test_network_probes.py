@@ -21,12 +21,12 @@ def test_a_small_cluster_has_a_matrix() -> None:
     """
     A small cluster is shown as a matrix.
 
-    Nodes that are down or outdated are listed, but not as problems.
+    Nodes that are down or lack routes are listed, but not as problems.
     """
     members = [
-        member("a", probe("b", 0.1, 0.2), probe("old", None, None, "old runs an earlier release")),
+        member("a", probe("b", 0.1, 0.2), probe("old", None, None, "weaveipam routes does not run on old")),
         member("b", probe("a", 0.1, None)),
-        member("old", probing="earlier-release"),
+        member("old", probing="no-routes"),
     ]
     answer: Any = {
         "members": members,
@@ -40,7 +40,9 @@ def test_a_small_cluster_has_a_matrix() -> None:
         {"ipv4_from": "a", "to_b": "0.10 / 0.20 ms", "to_old": "untested"},
         {"ipv4_from": "b", "to_a": "0.10 ms / LOST"},
     ]
-    assert ["no response (dead for 9s)", "runs an earlier release"] == [row["why"] for row in untested.rows]
+    assert ["no response (dead for 9s)", "weaveipam routes is not running"] == [
+        row["why"] for row in untested.rows
+    ]
     assert [] == list(probe_problems(answer))
 
 

@@ -144,7 +144,7 @@ def audit_addresses(asked: Node, other: Node) -> None:
     ask(other, f"/v1/allocations/{quote(key, safe='')}", "DELETE")
     (finding,) = ask(asked, "/v1/cluster/audit")
     assert ("unallocated-ip", [other.name]) == (finding["kind"], finding["nodes"])
-    assert address in finding["cause"]
+    assert address in finding["summary"]
 
 
 def restart_without_api_server(cluster: Cluster, node: Node) -> None:

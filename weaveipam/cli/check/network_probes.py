@@ -37,7 +37,6 @@ The largest cluster that is shown as a matrix.
 In a larger cluster, each node probes only some of the others, so the table has one summary row per node.
 """
 _STATES = {
-    "earlier-release": "runs an earlier release",
     "no-routes": "weaveipam routes is not running",
     "unfinished": "did not finish in time",
 }

@@ -206,19 +206,6 @@ class ClusterProblem(Problem):
     """The Services that are pending or unannounced because of it, as `NAMESPACE/NAME`."""
 
 
-class KubernetesFinding(Problem):
-    """A problem with Kubernetes resources, and what it affects."""
-
-    cure: str
-    """How to fix the problem. Commands are in backticks."""
-    cause: str
-    """What is wrong."""
-    nodes: list[str]
-    """The affected nodes."""
-    services: list[str]
-    """The Services that are pending or unannounced because of it, as `NAMESPACE/NAME`."""
-
-
 class Probe(TypedDict):
     """The result of sending probe packets from one member to another."""
 
@@ -253,7 +240,7 @@ class MemberReport(Identity):
     """The options of `weaveipam routes` that should be equal on all members. Empty if it is not running."""
     problems: list[Problem]
     """The member's problems."""
-    probing: NotRequired[Annotated[str, OneOf(("done", "unfinished", "no-routes", "earlier-release"))]]
+    probing: NotRequired[Annotated[str, OneOf(("done", "unfinished", "no-routes"))]]
     """How the probe ended. Present only after a probe."""
     probes: NotRequired[list[Probe]]
     """The results of the probe. Present only after a probe."""
@@ -266,7 +253,7 @@ class ClusterCheck(TypedDict):
     """The members that responded."""
     unanswered: list[SilentMember]
     """The members that did not respond. If the list is empty, the result is complete."""
-    findings: NotRequired[list[KubernetesFinding]]
+    findings: NotRequired[list[ClusterProblem]]
     """The problems that this daemon found in Kubernetes resources."""
     restarting: NotRequired[list[str]]
     """The members in a Kubernetes rollout or scale-down. `problems` omits what that explains."""

@@ -258,7 +258,8 @@ class ClusterConfig:
     def still_kept(self) -> tuple[Allocation, ...]:
         """The allocations in `kept`, except for sticky names that a later decision has found unused."""
         if not self.kept or self.absent is not None:
-            return self.kept  # only 0.3.0 leaves released names in the list
+            return self.kept
+        # COMPAT(0.3.0, stored): only that release has left released names in the list.
         tokens = {run.token for statement in self.statements for run in statement.runs}
         # Find the number of the decision that removed the members. It is the lowest generation among the
         # statements with epoch 0. The other statements repeat the last transfers of the removed members, and

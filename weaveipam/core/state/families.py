@@ -1,6 +1,8 @@
 """
 Determines which IPv6 pools serve clients that do not specify an address family.
 
+COMPAT(0.1.0, stored): this module exists for the pools of that release.
+
 Suppose that an operator adds an IPv6 pool to a running IPv4 cluster. In release 0.1.0, clients that specified
 no family then received an IPv6 address in addition to their IPv4 address. Later releases leave those clients
 unaffected, but a *legacy* pool, which 0.1.0 created, must continue to serve them.

@@ -43,7 +43,6 @@ from weaveipam.daemon.http.check import FINDINGS
 from weaveipam.daemon.http.cluster_reports import (
     check_cluster,
     counts_by_pool,
-    kubernetes_finding,
     pool_document,
 )
 from weaveipam.daemon.http.documents import (
@@ -203,7 +202,7 @@ class _Handlers:
                 yield page
 
         findings = await request.app[FINDINGS].cluster.audit(read)
-        return as_json([*map(kubernetes_finding, findings)])
+        return as_json([finding.document() for finding in findings])
 
 
 async def _find_by_name(holders: Holders, name: str, network: str | None) -> list[responses.Allocation]:

@@ -69,7 +69,7 @@ async def check_cluster(
     document = responses.ClusterCheck(
         members=members,
         unanswered=unanswered_members(replies),
-        findings=[*map(kubernetes_finding, findings)],
+        findings=[finding.document() for finding in findings],
     )
     if suspects := restart_suspects(document):
         document["restarting"] = sorted(await app[FINDINGS].cluster.find_restarting(suspects))
@@ -149,11 +149,6 @@ def pool_document(total: PoolCount, owners: Sequence[tuple[Peer, PoolCount]]) ->
     }
 
 
-def kubernetes_finding(finding: ClusterProblem) -> responses.KubernetesFinding:
-    """Converts a finding about Kubernetes to JSON."""
-    return {**finding.document(), "cure": finding.advice or "", "cause": finding.summary}
-
-
 def _report_document(peer: Peer, report: MemberReport, *, has_probes: bool) -> responses.MemberReport:
     """Converts a member's report to a JSON document."""
     document: responses.MemberReport = {
@@ -175,9 +170,7 @@ def _report_document(peer: Peer, report: MemberReport, *, has_probes: bool) -> r
 def _probe_results(report: MemberReport) -> tuple[str, list[responses.Probe]]:
     """Returns the status of a member's probing, and the result of each probe."""
     network = report.network
-    if network is None:
-        return "earlier-release", []
-    if report.inspecting:
+    if network is None or report.inspecting:
         return "unfinished", []
     probes: list[responses.Probe] = [
         {

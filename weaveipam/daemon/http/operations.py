@@ -252,7 +252,7 @@ _CLUSTER = {
     ),
     "audit_cluster": Operation(
         "GET /v1/cluster/audit",
-        list[responses.KubernetesFinding],
+        list[responses.ClusterProblem],
         "Compare the addresses that Kubernetes reports for pods and Services with the allocations of all"
         " members. The daemon lists all pods for this. Without Kubernetes, the result is empty.",
         _MEMBERS,

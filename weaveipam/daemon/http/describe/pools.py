@@ -165,13 +165,13 @@ async def _first_allocations(
 
 
 def _pending_rows(
-    pool: Pool, pools: Sequence[Pool], findings: Sequence[responses.KubernetesFinding], served: set[str]
+    pool: Pool, pools: Sequence[Pool], findings: Sequence[responses.ClusterProblem], served: set[str]
 ) -> Iterator[responses.AddressUse]:
     """Yields the pending Services, except those whose reason names only other `pools` or their addresses."""
     for finding in findings:
         if finding["kind"] not in (PENDING, CONTROLLER_DOWN):
             continue
-        why = finding["cause"].partition(" no address: ")[2] or finding["cause"]
+        why = finding["summary"].partition(" no address: ")[2] or finding["summary"]
         named = {*_POOL_NAME.findall(why), *(pool_with(pools, word) for word in words_in(why))}
         if pool.name in named or named.isdisjoint(other.name for other in pools):
             for name in sorted(set(finding["services"]) - served):

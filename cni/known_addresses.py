@@ -11,6 +11,7 @@ from __future__ import annotations
 import math
 import socket
 import time
+from collections.abc import Callable, Iterable
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from dataclasses import replace
@@ -33,10 +34,11 @@ _Address = tuple[Family, int]
 
 
 class KnownAddresses:
-    """Recognizes the addresses of routers and nodes."""
+    """Recognizes the addresses of routers and nodes. `read_own` returns those of this host."""
 
-    def __init__(self, ask: Ask) -> None:
+    def __init__(self, ask: Ask, read_own: Callable[[], Iterable[str]] = tuple) -> None:
         self._ask = ask
+        self._read_own = read_own
         self._nodes: set[_Address] = set()
         self._expires_at = -math.inf
 
@@ -65,13 +67,18 @@ class KnownAddresses:
         if time.monotonic() >= self._expires_at and isinstance(
             listing := await self._ask(GetMembers()), MemberList
         ):
-            self._nodes, self._expires_at = _addresses_of(listing), time.monotonic() + CACHE_S
+            self._nodes = _addresses_of(listing).union(map(parse_address, self._read_own()))
+            self._expires_at = time.monotonic() + CACHE_S
         return self._nodes
 
 
+def host_addresses() -> list[str]:
+    """Returns the addresses of this host, which no profile lists unless `weaveipam routes` runs."""
+    return [text for family in (socket.AF_INET, socket.AF_INET6) for text in reachable_addresses(family)]
+
+
 def _addresses_of(listing: MemberList) -> set[_Address]:
-    own_texts = (text for family in (socket.AF_INET, socket.AF_INET6) for text in reachable_addresses(family))
-    addresses = set(map(parse_address, own_texts))  # without `weaveipam routes`, no profile lists them
+    addresses: set[_Address] = set()
     for member in listing.members:
         if member.removed or member.state is MemberState.LEFT:
             continue

@@ -161,6 +161,7 @@ class Plugin:
         last_routes: LastRoutes | None = None,
         on_add: Callable[[str, str], None] | None = None,
         nad_status: NadStatus | None = None,
+        known: KnownAddresses | None = None,
     ) -> None:
         """
         Creates the plugin.
@@ -174,6 +175,7 @@ class Plugin:
             last_routes: Determines which pools to prefer while `weaveipam routes` is not ready.
             on_add: Called at the start of each ADD, with its allocation key and its network namespace.
             nad_status: Explains why a secondary interface gets no address. None outside Kubernetes.
+            known: Recognizes the addresses that no container may get. The default omits this host's.
         """
         self._ask = ask
         self._find = find
@@ -182,7 +184,7 @@ class Plugin:
         self._last_routes = last_routes
         self._on_add = on_add
         self._nad_status = nad_status or NadStatus()
-        self._known = KnownAddresses(ask)
+        self._known = known or KnownAddresses(ask)
 
     def refresh_routes(self) -> None:
         """Saves the state of `weaveipam routes`. Call it periodically, as routes change between calls."""

@@ -9,6 +9,7 @@ from functools import partial
 
 from cni.claimstatus import ClaimStatuses
 from cni.guest_addresses import GuestAddresses
+from cni.known_addresses import KnownAddresses, host_addresses
 from cni.lastroutes import LastRoutes
 from cni.nadstatus import NadStatus
 from cni.plugin import Plugin
@@ -79,6 +80,7 @@ def create_plugin(  # noqa: PLR0913 - most arguments are optional
         last_routes=last_routes,
         on_add=vanished.note_added,
         nad_status=nad_status,
+        known=KnownAddresses(ask, host_addresses),
     )
 
 

@@ -57,12 +57,6 @@ def pytest_asyncio_loop_factories(
     return {"asyncio": asyncio.new_event_loop}
 
 
-@pytest.fixture(autouse=True)
-def host_without_addresses(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Hides this machine's addresses, which the plugin would skip in the tests' ranges."""
-    monkeypatch.setattr("cni.known_addresses.reachable_addresses", lambda _: [])
-
-
 @dataclass
 class Allocator:
     """

@@ -52,7 +52,7 @@ def test_members_without_addresses_are_skipped_with_the_reason() -> None:
 
     assert [
         ("new", ["10.32.0.1"], ""),
-        ("old", [], "old runs an earlier release"),
+        ("old", [], "old has not reported its network"),
         ("plain", [], "weaveipam routes does not run on plain"),
         ("off", [], "off is not responding", False),
     ] == [tuple(target.values()) for target in targets_of(MemberResponses(answers, silent))]

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
+from typing import cast
 
 import pytest
 
@@ -38,15 +40,21 @@ def test_frozen_ranges_become_cooldowns(path: Path) -> None:
         assert migrate(opened) is opened
 
 
-def test_a_full_disk_postpones_the_migration(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The daemon starts with the old records, and the next start updates them."""
+class FullStore:
+    """A store on a full disk."""
 
-    def fail(_writes: object) -> None:
+    def write(self, _writes: object) -> None:
+        """Fails."""
         raise DiskFullError("no space left")
 
+    def resume(self) -> None:
+        """Accepts writes again."""
+
+
+def test_a_full_disk_postpones_the_migration(path: Path) -> None:
+    """The daemon starts with the old records, and the next start updates them."""
     with closing((opened := Store.open(path)).store):
-        monkeypatch.setattr(opened.store, "write", fail)
-        assert set(migrate(opened).records) == set(OLD)
+        assert set(migrate(replace(opened, store=cast("Store", FullStore()))).records) == set(OLD)
 
     with closing((opened := Store.open(path)).store):
         assert set(migrate(opened).records) == MIGRATED

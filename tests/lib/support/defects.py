@@ -754,7 +754,7 @@ DEFECTS = (
     defect(
         "second-heir-forgets-origin",
         "The removal of an heir labels its inherited keys as the heir's own.",
-        Mutation(orphaned_allocations, "as_inherited(record.kept, record.origin)", "record.kept"),
+        Mutation(orphaned_allocations, "as_inherited(allocation, record.origin)", "allocation"),
         caught_by="records",
         seed=1,
         scenario="records-heir-removed",

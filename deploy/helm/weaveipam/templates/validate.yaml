@@ -180,7 +180,7 @@ the tag with which the chart was packaged is always right.
   {{- $isOld := regexMatch "^v?0\\.([0-9]|1[01])\\.[0-9]+$" $running }}
   {{- if and $isOld (dig "status" "currentNumberScheduled" 0 .) (not $values.cleanNodes) }}
     {{- fail (print
-      "the daemons run " $running ", which cannot share a cluster with this release. Upgrade to 0.12.0 "
+      "the daemons run " $running ", which cannot share a cluster with this release. Upgrade to 0.12 "
       "first, or stop all daemons with: kubectl -n kube-system delete daemonset weaveipam") }}
   {{- end }}
   {{- if not (has "--kubernetes" (first .spec.template.spec.containers).args) }}

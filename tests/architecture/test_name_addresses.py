@@ -12,7 +12,7 @@ KNOWS = re.compile(r"\bname_address\b|\b100::|protocol\.values import (?:\([^)]*
 MAY_KNOW = {
     "weaveipam/client/names.py": "finds names for all others",
     "weaveipam/config/gateways.py": "gives an operator's pool for names no gateway",
-    "weaveipam/daemon/http/documents.py": "leaves names out of rings and transfers",
+    "weaveipam/daemon/documents.py": "leaves names out of rings and transfers",
     "weaveipam/daemon/ui/model.js": "hides an operator's pool for names, which the API lists",
     "weaveipam/integrations/nephio/names.py": "each network instance has a pool for names of its own",
     "weaveipam/integrations/netbox/entries.py": "keeps addresses that only number entries out of NetBox",

@@ -17,8 +17,8 @@ from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.processes import Daemon
 from support.lone_daemon import lone_daemon
 from support.tls_daemon import tls_daemon
-from weaveipam.daemon.http.describe.pools import LISTED_MAX
-from weaveipam.daemon.http.describe.report import ROWS_MAX
+from weaveipam.daemon.queries.describe.pools import LISTED_MAX
+from weaveipam.daemon.queries.describe.report import ROWS_MAX
 
 pytestmark = pytest.mark.slow
 

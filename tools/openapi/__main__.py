@@ -14,8 +14,8 @@ from tools.openapi import pools
 from tools.openapi.responses import nullable, records, ref, schema_of
 from weaveipam.client import responses
 from weaveipam.core.protocol.refusals import Reason
+from weaveipam.daemon.documents import PROBLEMS
 from weaveipam.daemon.http.application import BODY_BYTES_MAX
-from weaveipam.daemon.http.documents import PROBLEMS
 from weaveipam.daemon.http.fields import Body, Field, Schema
 from weaveipam.daemon.http.operations import GROUPS, OPERATIONS, Operation
 from weaveipam.daemon.http.scopes import ALLOCATION_OPERATIONS, READ_OPERATIONS

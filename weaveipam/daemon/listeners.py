@@ -29,14 +29,13 @@ from weaveipam.daemon.driver import Driver
 from weaveipam.daemon.http.announcements import ANNOUNCEMENTS, PREVIEW
 from weaveipam.daemon.http.application import application, serve
 from weaveipam.daemon.http.changes import CHANGES, POOL_CHANGES
-from weaveipam.daemon.http.check import FINDINGS, report_routes
-from weaveipam.daemon.http.describe.report import WORKLOADS
+from weaveipam.daemon.http.check import report_routes
 from weaveipam.daemon.http.events import EVENTS
-from weaveipam.daemon.http.holders import ELECTION
 from weaveipam.daemon.http.kubernetes_pools import SERVICE_CIDRS
 from weaveipam.daemon.http.pods import FIND_PODS, ISOLATED_PODS
 from weaveipam.daemon.http.replies import WARN_OF_HOLDER, WarnOfHolder
 from weaveipam.daemon.http.routes import CHANGE_WAITER
+from weaveipam.daemon.http.sources import ELECTION, FINDINGS, WORKLOADS
 from weaveipam.daemon.http.tls import Certificate
 from weaveipam.daemon.http.tokens import Tokens
 from weaveipam.daemon.keyring import KeyringEditor

@@ -27,10 +27,10 @@ from weaveipam.core.protocol.requests.allocation import GetAllocations
 from weaveipam.core.protocol.requests.pools import PoolList
 from weaveipam.core.protocol.requests.status import GetRing
 from weaveipam.core.protocol.values import RingId
+from weaveipam.daemon.documents import Document, response_document
 from weaveipam.daemon.file_keys import KEYS_NAME
 from weaveipam.daemon.http.application import QUERIES_BY_PATH
 from weaveipam.daemon.http.config import config_document
-from weaveipam.daemon.http.documents import Document, response_document
 from weaveipam.daemon.keyring import COPY_NAME, KeyringFile
 from weaveipam.daemon.storage.identity import identity_record
 from weaveipam.daemon.storage.store import STORE_NAME, Store

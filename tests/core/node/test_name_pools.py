@@ -26,7 +26,7 @@ from weaveipam.core.protocol.requests.pools import (
 from weaveipam.core.protocol.requests.remote import GetReport
 from weaveipam.core.protocol.requests.status import GetMembers, GetRing, GetStatus
 from weaveipam.core.protocol.values import NAMES, RingId
-from weaveipam.daemon.http.documents import response_document
+from weaveipam.daemon.documents import response_document
 
 OWN = parse_pool({"name": "names", "ranges": ["100::/64"]})
 """As the manual of earlier releases told operators to create it."""

@@ -11,7 +11,7 @@ from weaveipam.core.protocol.requests.history import GetHistory, History
 from weaveipam.core.protocol.requests.remote import MemberResponse, MemberResponses, SilentMember
 from weaveipam.core.protocol.requests.status import MemberList
 from weaveipam.core.protocol.values import MemberState
-from weaveipam.daemon.http.history import find_gaps, parse_logged_address
+from weaveipam.daemon.queries.history import find_gaps, parse_logged_address
 
 
 @pytest.mark.parametrize(

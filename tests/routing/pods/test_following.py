@@ -22,7 +22,7 @@ from weaveipam.core.protocol.reports import Level
 from weaveipam.core.protocol.requests.routing import GetRouting, RoutingView
 from weaveipam.core.protocol.values import Loan, RingId
 from weaveipam.core.requests.routing import Routing
-from weaveipam.daemon.http.documents import response_document
+from weaveipam.daemon.documents import response_document
 from weaveipam.daemon.http.routes import member_changes
 from weaveipam.routing.kernel.netlink import Netlink
 from weaveipam.routing.model import MemberRange, View

@@ -36,11 +36,11 @@ from weaveipam.core.protocol.requests.settings import ConfirmDisk, GetKeyring, J
 from weaveipam.core.protocol.requests.status import GetMembers, GetRing, GetStatus, Status
 from weaveipam.core.protocol.values import RingId
 from weaveipam.daemon.check.findings import Findings
+from weaveipam.daemon.documents import problem, response_document
 from weaveipam.daemon.http import schema
 from weaveipam.daemon.http.announcements import routes as announcement_routes
 from weaveipam.daemon.http.backup import routes as backup_routes
 from weaveipam.daemon.http.changes import routes as change_routes
-from weaveipam.daemon.http.check import FINDINGS
 from weaveipam.daemon.http.check import routes as check_routes
 from weaveipam.daemon.http.cluster import routes as cluster_routes
 from weaveipam.daemon.http.config import routes as config_routes
@@ -52,31 +52,25 @@ from weaveipam.daemon.http.connections import (
     LogSink,
     track_activity,
 )
-from weaveipam.daemon.http.describe.route import routes as describe_routes
-from weaveipam.daemon.http.documents import problem, response_document
 from weaveipam.daemon.http.events import routes as event_routes
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import OPERATIONS, Handler, routes_of
 from weaveipam.daemon.http.pledges import routes as pledge_routes
 from weaveipam.daemon.http.pods import routes as pod_routes
 from weaveipam.daemon.http.pool_guard import enforce_scope
-from weaveipam.daemon.http.pool_origins import RELOADER
 from weaveipam.daemon.http.pools import routes as pool_routes
 from weaveipam.daemon.http.release import routes as release_routes
-from weaveipam.daemon.http.replies import (
-    NodeRefusalError,
-    as_json,
-    problem_reply,
-    reply,
-)
+from weaveipam.daemon.http.replies import as_json, problem_reply, reply
 from weaveipam.daemon.http.routes import routes as routing_routes
 from weaveipam.daemon.http.scopes import SCOPE, ForbiddenError, Scope
+from weaveipam.daemon.http.sources import FINDINGS, RELOADER
 from weaveipam.daemon.http.tls import Certificate, TlsServer
 from weaveipam.daemon.http.tokens import PER_DAEMON_HINT, UNKNOWN_REASON, Tokens
 from weaveipam.daemon.http.tokens import routes as token_routes
 from weaveipam.daemon.http.web_ui import Login
 from weaveipam.daemon.http.web_ui import routes as page_routes
 from weaveipam.daemon.keyring import KeyringEditor
+from weaveipam.daemon.queries.refusals import NodeRefusalError
 from weaveipam.daemon.reload import Reloader
 from weaveipam.errors import RequestError
 
@@ -187,7 +181,6 @@ def _common_routes(ask: Ask, metrics: Metrics) -> list[web.RouteDef]:
         *pool_routes(ask),
         *check_routes(ask),
         *cluster_routes(ask),
-        *describe_routes(ask),
         *release_routes(ask),
         *backup_routes(ask),
         *pledge_routes(ask),

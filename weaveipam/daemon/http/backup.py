@@ -32,13 +32,14 @@ from weaveipam.core.protocol.requests.remote import (
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.name_store import NameList, NameStore
+from weaveipam.daemon.documents import allocation_document
 from weaveipam.daemon.http import schema
-from weaveipam.daemon.http.documents import allocation_document
 from weaveipam.daemon.http.fields import Fields
-from weaveipam.daemon.http.member_queries import PAGE, unanswered_members
 from weaveipam.daemon.http.operations import routes_of
-from weaveipam.daemon.http.replies import NodeRefusalError, as_json, expect_response, long_reply
+from weaveipam.daemon.http.replies import as_json, long_reply
 from weaveipam.daemon.paging import yield_to_clients
+from weaveipam.daemon.queries.members import PAGE, unanswered_members
+from weaveipam.daemon.queries.refusals import NodeRefusalError, expect_response
 
 
 def routes(ask: Ask) -> list[web.RouteDef]:

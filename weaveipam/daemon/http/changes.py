@@ -18,7 +18,7 @@ from weaveipam.core.protocol.name_pools import is_automatic_name
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.daemon.changes import RETAINED_MAX, Change, RecentChanges, RecentPools
-from weaveipam.daemon.http.documents import (
+from weaveipam.daemon.documents import (
     allocation_document,
     pool_documents,
     state_document,

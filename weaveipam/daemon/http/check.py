@@ -10,13 +10,12 @@ from weaveipam.client.cluster_problems import problem_document
 from weaveipam.config.file_formats import parse_body
 from weaveipam.core.protocol.findings import OBJECT_UNSERVED, RESERVED_ADDRESS_IN_USE, Problem
 from weaveipam.core.protocol.requests import Ask
-from weaveipam.daemon.check.findings import Findings
 from weaveipam.daemon.http import schema
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
 from weaveipam.daemon.http.replies import as_json, reply
+from weaveipam.daemon.http.sources import FINDINGS
 
-FINDINGS = web.AppKey("findings", Findings)
 CONTROLLER_TTL_S = 60.0
 """Seconds until the controller's report expires. By then another one has taken over, if one is running."""
 

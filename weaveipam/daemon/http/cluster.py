@@ -38,32 +38,30 @@ from weaveipam.core.protocol.requests.status import (
 )
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.daemon.check.network import new_inspection
-from weaveipam.daemon.http import schema
-from weaveipam.daemon.http.check import FINDINGS
-from weaveipam.daemon.http.cluster_reports import (
-    check_cluster,
-    counts_by_pool,
-    pool_document,
-)
-from weaveipam.daemon.http.documents import (
+from weaveipam.daemon.documents import (
     allocation_document,
     finding_document,
     identity,
     time_text,
 )
+from weaveipam.daemon.http import schema
 from weaveipam.daemon.http.fields import Fields
-from weaveipam.daemon.http.history import find_gaps, parse_logged_address, why_empty
-from weaveipam.daemon.http.holders import Holders, contains_text
-from weaveipam.daemon.http.member_queries import PAGE, MemberQueries, allocation_documents, unanswered_members
 from weaveipam.daemon.http.operations import routes_of
-from weaveipam.daemon.http.replies import (
-    as_json,
-    expect_response,
-    long_reply,
-    reply,
-)
-from weaveipam.daemon.http.service_usage import read_service_usage
+from weaveipam.daemon.http.replies import as_json, long_reply, reply
+from weaveipam.daemon.http.sources import FINDINGS, sources_of
 from weaveipam.daemon.paging import yield_to_clients
+from weaveipam.daemon.queries.describe.report import Report
+from weaveipam.daemon.queries.describe.search import describe
+from weaveipam.daemon.queries.history import find_gaps, parse_logged_address, why_empty
+from weaveipam.daemon.queries.holders import Holders, contains_text
+from weaveipam.daemon.queries.members import PAGE, MemberQueries, allocation_documents, unanswered_members
+from weaveipam.daemon.queries.refusals import expect_response
+from weaveipam.daemon.queries.reports import (
+    check_cluster,
+    counts_by_pool,
+    pool_document,
+)
+from weaveipam.daemon.queries.service_usage import read_service_usage
 
 
 def routes(ask: Ask) -> list[web.RouteDef]:
@@ -71,6 +69,7 @@ def routes(ask: Ask) -> list[web.RouteDef]:
     handlers = _Handlers(ask, MemberQueries(ask))
     return routes_of(
         look_up_in_cluster=handlers.lookup,
+        describe=handlers.describe,
         get_history=handlers.history,
         list_cluster_allocations=handlers.allocations,
         list_cluster_pools=handlers.pools,
@@ -98,12 +97,19 @@ class _Handlers:
             if not isinstance(local, LookupResult):
                 local = LookupResult(None, None, None)
         finding = finding_document(local, datetime.now(UTC))
-        holders = Holders(self.members, request.app, params["wait"])
+        holders = Holders(sources_of(request, self.ask), params["wait"])
         found = await holders.listing(query)
         if not found and query.key is not None:
             found = await _find_by_name(holders, query.key, query.network)
         await holders.add_services(found)
         return as_json(responses.ClusterFinding(**finding, found=found, unanswered=holders.unanswered))
+
+    async def describe(self, request: web.Request, params: Fields) -> web.Response:
+        """Responds with the description of the thing that a name or an address refers to."""
+        name, sources = request.match_info["name"], sources_of(request, self.ask)
+        schema.lookup_request(name, None)  # rejects a name that is too long
+        report = Report(sources, params["wait"], is_full=params["all"], is_cached=params["cached"])
+        return as_json(await describe(report, name, params["kind"]))
 
     async def history(self, request: web.Request, params: Fields) -> web.Response:
         """Responds with the merged allocation history of all members."""
@@ -121,7 +127,7 @@ class _Handlers:
             *(self.members.ask_members(AskMembers(q, names, params["wait"])) for q in queries)
         )
         members = None if names else await expect_response(self.ask, GetMembers(), MemberList)
-        holders = Holders(self.members, request.app, params["wait"])
+        holders = Holders(sources_of(request, self.ask), params["wait"])
         for query, replies in zip(queries, results, strict=True):
             document = _history_document(query, holders.note(replies), members)
             if not names:
@@ -165,7 +171,7 @@ class _Handlers:
         local = await expect_response(self.ask, GetReport(all_pools=True), MemberReport)
         replies = await self.members.ask_members(AskMembers(GetReport(), wait_s=params["wait"]))
         owners = await counts_by_pool(replies)
-        services = await read_service_usage(request.app, self.ask, replies, params["wait"])
+        services = await read_service_usage(sources_of(request, self.ask), replies, params["wait"])
         return long_reply(
             local.counts,
             lambda chunk: [
@@ -178,12 +184,12 @@ class _Handlers:
     async def check(self, request: web.Request, params: Fields) -> web.Response:
         """Responds with each member's state and problems, after a new inspection unless `cached` is set."""
         inspection = Inspection() if params["cached"] else new_inspection(Depth.HOST)
-        return as_json(await check_cluster(request.app, self.ask, inspection, params["wait"]))
+        return as_json(await check_cluster(sources_of(request, self.ask), inspection, params["wait"]))
 
     async def probe(self, request: web.Request, params: Fields) -> web.Response:
         """Responds like `check`, after each member has probed several other members of its own choice."""
         return as_json(
-            await check_cluster(request.app, self.ask, new_inspection(Depth.PACKETS), params["wait"])
+            await check_cluster(sources_of(request, self.ask), new_inspection(Depth.PACKETS), params["wait"])
         )
 
     async def audit(self, request: web.Request, params: Fields) -> web.Response:

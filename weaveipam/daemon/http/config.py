@@ -14,7 +14,7 @@ from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.reload_plan import Difference, option_values
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.values import Pool
-from weaveipam.daemon.http.documents import problem
+from weaveipam.daemon.documents import problem
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
 from weaveipam.daemon.http.replies import as_json, problem_reply, reply

@@ -21,7 +21,7 @@ from aiohttp.http_exceptions import LineTooLong
 from weaveipam.client.sync_transport import TOO_LONG
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Reason, Refusal
-from weaveipam.daemon.http.documents import problem
+from weaveipam.daemon.documents import problem
 from weaveipam.daemon.http.replies import problem_reply
 
 LogSink: TypeAlias = Callable[[Report], None]

@@ -13,11 +13,12 @@ from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.pledges import GetPledge, Pledge
 from weaveipam.core.protocol.requests.remote import AskMembers, MemberResponses
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
+from weaveipam.daemon.documents import identity
 from weaveipam.daemon.http import schema
-from weaveipam.daemon.http.documents import identity
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
-from weaveipam.daemon.http.replies import as_json, expect_response
+from weaveipam.daemon.http.replies import as_json
+from weaveipam.daemon.queries.refusals import expect_response
 
 
 def routes(ask: Ask) -> list[web.RouteDef]:

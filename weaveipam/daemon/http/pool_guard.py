@@ -31,8 +31,8 @@ from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.selectors import parse_selector
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.state.sticky_names import sticky_name_of
-from weaveipam.daemon.http.replies import expect_response
 from weaveipam.daemon.http.scopes import SCOPE, Scope
+from weaveipam.daemon.queries.refusals import expect_response
 from weaveipam.errors import RequestError
 
 _NO_ADDRESS = (Family.V6, 0)

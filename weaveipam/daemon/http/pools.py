@@ -36,12 +36,13 @@ from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolCha
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import HeldBlock, Pool
 from weaveipam.core.protocol.wording import listed
-from weaveipam.daemon.http.documents import pool_changed_document
+from weaveipam.daemon.documents import pool_changed_document
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.kubernetes_pools import reject_service_cidrs, with_purpose
 from weaveipam.daemon.http.operations import routes_of
-from weaveipam.daemon.http.replies import NodeRefusalError, as_json, reply
+from weaveipam.daemon.http.replies import as_json, reply
 from weaveipam.daemon.http.schema import allocate_request
+from weaveipam.daemon.queries.refusals import NodeRefusalError
 from weaveipam.errors import RequestError
 
 HOLD = "hold"

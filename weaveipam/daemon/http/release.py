@@ -24,12 +24,13 @@ from weaveipam.core.protocol.requests import Ask, Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, Lookup, Release, Released
 from weaveipam.core.protocol.requests.remote import AskMembers, MemberResponses
 from weaveipam.core.protocol.values import Allocation
+from weaveipam.daemon.documents import allocation_document
 from weaveipam.daemon.http import schema
-from weaveipam.daemon.http.documents import allocation_document
 from weaveipam.daemon.http.fields import Fields
-from weaveipam.daemon.http.member_queries import allocation_documents, unanswered_members
 from weaveipam.daemon.http.operations import routes_of
-from weaveipam.daemon.http.replies import NodeRefusalError, expect_response, released_reply
+from weaveipam.daemon.http.replies import released_reply
+from weaveipam.daemon.queries.members import allocation_documents, unanswered_members
+from weaveipam.daemon.queries.refusals import NodeRefusalError, expect_response
 
 
 def routes(ask: Ask) -> list[web.RouteDef]:

@@ -18,11 +18,11 @@ from typing import Any, TypeAlias, TypeVar
 from aiohttp import web
 
 from weaveipam.client import responses
-from weaveipam.core.protocol.requests import Ask, Refusal, Request, Response
+from weaveipam.core.protocol.requests import Refusal, Response
 from weaveipam.core.protocol.requests.allocation import Allocations
 from weaveipam.core.protocol.requests.pools import PoolChanged, PoolList
 from weaveipam.core.protocol.requests.status import Status
-from weaveipam.daemon.http.documents import allocation_document, pool_documents, problem, response_document
+from weaveipam.daemon.documents import allocation_document, pool_documents, problem, response_document
 from weaveipam.daemon.paging import in_chunks
 
 T = TypeVar("T")
@@ -38,23 +38,6 @@ ITEMS_PER_CHUNK = 100
 
 _PROBLEM_JSON = "application/problem+json"
 as_json = functools.partial(web.json_response, dumps=json.JSONEncoder(sort_keys=True).encode)
-
-
-class NodeRefusalError(Exception):
-    """The node has rejected a request that a handler depends on. The refusal is sent to the client."""
-
-    def __init__(self, refusal: Refusal) -> None:
-        super().__init__(refusal.detail)
-        self.refusal = refusal
-
-
-async def expect_response(ask: Ask, request: Request, kind: type[T]) -> T:
-    """Sends a request to the node, and returns its response of type `kind`. Raises NodeRefusalError."""
-    response = await ask(request)
-    if isinstance(response, Refusal):
-        raise NodeRefusalError(response)
-    assert isinstance(response, kind), response
-    return response
 
 
 async def released_reply(request: web.Request, document: responses.Released) -> web.Response:

@@ -19,7 +19,7 @@ from aiohttp import web
 from weaveipam.client import responses
 from weaveipam.core.protocol.requests import Ask, Response
 from weaveipam.core.protocol.requests.routing import GetRouting, RoutingView
-from weaveipam.daemon.http.documents import member_addresses_document, response_document
+from weaveipam.daemon.documents import member_addresses_document, response_document
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
 from weaveipam.daemon.http.replies import add_version, as_json, reply

@@ -18,8 +18,8 @@ from pathlib import Path
 
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.daemon.documents import problem
 from weaveipam.daemon.http.connections import Limits, LogSink
-from weaveipam.daemon.http.documents import problem
 from weaveipam.errors import ConfigError
 from weaveipam.system.tasks import keep_running, start_job
 

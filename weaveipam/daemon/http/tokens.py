@@ -28,9 +28,10 @@ from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocati
 from weaveipam.daemon.http import schema
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
-from weaveipam.daemon.http.replies import NodeRefusalError, as_json, expect_response
+from weaveipam.daemon.http.replies import as_json
 from weaveipam.daemon.http.scopes import ForbiddenError
 from weaveipam.daemon.log import Reporter
+from weaveipam.daemon.queries.refusals import NodeRefusalError, expect_response
 from weaveipam.errors import ConfigError
 from weaveipam.system import files
 

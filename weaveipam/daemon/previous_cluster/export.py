@@ -33,7 +33,7 @@ from weaveipam.core.protocol.values import (
     by_ring,
 )
 from weaveipam.core.state.name_store import NameStore
-from weaveipam.daemon.http.documents import allocation_document, time_text
+from weaveipam.daemon.documents import allocation_document, time_text
 from weaveipam.daemon.storage.identity import identity_record
 from weaveipam.errors import StorageError
 from weaveipam.system import files

@@ -11,10 +11,10 @@ from weaveipam.core.protocol.requests.allocation import GetAllocations
 from weaveipam.core.protocol.requests.history import GetHistory
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.wording import listed
-from weaveipam.daemon.http.describe.report import Report
-from weaveipam.daemon.http.holders import user_in
-from weaveipam.daemon.http.replies import NodeRefusalError, expect_response
 from weaveipam.daemon.kubernetes.workloads import Workload
+from weaveipam.daemon.queries.describe.report import Report
+from weaveipam.daemon.queries.holders import user_in
+from weaveipam.daemon.queries.refusals import NodeRefusalError, expect_response
 
 _NO_ENDPOINTS = "no endpoint is ready"
 _CHECK_NODES = "Run `weaveipam check --all` to see what keeps the nodes from announcing it."

@@ -6,8 +6,6 @@ import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from aiohttp import web
-
 from ring.address import Family
 from ring.ring import Peer
 from weaveipam.client import responses
@@ -30,33 +28,30 @@ from weaveipam.core.protocol.requests.status import (
 )
 from weaveipam.daemon.check import held_for_vms
 from weaveipam.daemon.check.network import inspect_members
-from weaveipam.daemon.http.check import FINDINGS
-from weaveipam.daemon.http.documents import (
+from weaveipam.daemon.documents import (
     identity,
     incarnation_of,
 )
-from weaveipam.daemon.http.member_queries import unanswered_members
-from weaveipam.daemon.http.pool_origins import find_origins
-from weaveipam.daemon.http.replies import (
-    NodeRefusalError,
-    expect_response,
-)
-from weaveipam.daemon.http.service_usage import read_service_usage
 from weaveipam.daemon.paging import yield_to_clients
+from weaveipam.daemon.queries.members import unanswered_members
+from weaveipam.daemon.queries.refusals import NodeRefusalError, expect_response
+from weaveipam.daemon.queries.service_usage import read_service_usage
+from weaveipam.daemon.queries.sources import Sources
 
 
 async def check_cluster(
-    app: web.Application, ask: Ask, inspection: Inspection, wait_s: float, *, rescans: bool = False
+    sources: Sources, inspection: Inspection, wait_s: float, *, rescans: bool = False
 ) -> responses.ClusterCheck:
     """
     Returns the state and the problems of all members. Raises NodeRefusalError.
 
     Without a new inspection, a recent scan of Kubernetes is sufficient unless `rescans` is set.
     """
+    ask = sources.ask
     query = GetReport(check=True, inspection=inspection)
     replies, findings = await asyncio.gather(
         inspect_members(ask, AskMembers(query, wait_s=wait_s)),
-        app[FINDINGS].scan(cached=inspection.depth is Depth.LAST and not rescans),
+        sources.findings.scan(cached=inspection.depth is Depth.LAST and not rescans),
     )
     if isinstance(replies, Refusal):
         raise NodeRefusalError(replies)
@@ -72,12 +67,12 @@ async def check_cluster(
         findings=[finding.document() for finding in findings],
     )
     if suspects := restart_suspects(document):
-        document["restarting"] = sorted(await app[FINDINGS].cluster.find_restarting(suspects))
+        document["restarting"] = sorted(await sources.findings.cluster.find_restarting(suspects))
     me = (await expect_response(ask, GetStatus(()), Status)).peer
-    full = await read_usage(app, ask, replies, wait_s, lambda _, own: not any(it.free for _, it in own))
+    full = await read_usage(sources, replies, wait_s, lambda _, own: not any(it.free for _, it in own))
     listed = await expect_response(ask, GetPools(tuple({pool["name"] for pool in full})), PoolList)
     managed = {it.pool.name for it in listed.pools if it.pool.holds_services or it.pool.holds_machines}
-    origins = await find_origins(app, [it.pool for it in listed.pools])
+    origins = await sources.find_origins([it.pool for it in listed.pools])
     remedies = {name: origin.how_to_grow for name, origin in origins.items()}
     problems = combine(document, me.name, full, managed, remedies)
     explained = await asyncio.gather(*(_name_virtual_machines(ask, problem) for problem in problems))
@@ -93,16 +88,15 @@ async def _name_virtual_machines(ask: Ask, problem: ClusterProblem) -> ClusterPr
 
 
 async def read_usage(
-    app: web.Application,
-    ask: Ask,
+    sources: Sources,
     reports: MemberResponses,
     wait_s: float,
     is_wanted: Callable[[PoolCount, Sequence[tuple[Peer, PoolCount]]], bool],
 ) -> list[responses.ClusterPool]:
     """Returns the usage of the pools that `is_wanted` selects by their total and the members' shares."""
-    local = await expect_response(ask, GetReport(all_pools=True), MemberReport)
+    local = await expect_response(sources.ask, GetReport(all_pools=True), MemberReport)
     owners = await counts_by_pool(reports)
-    services = await read_service_usage(app, ask, reports, wait_s)
+    services = await read_service_usage(sources, reports, wait_s)
     shares = ((total, owners.get((total.pool, total.family), [])) for total in local.counts)
     return [services.complete(pool_document(total, own)) for total, own in shares if is_wanted(total, own)]
 

@@ -11,17 +11,14 @@ from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from aiohttp import web
-
 from ring.address import Family, Range, parse_address, subtract
 from weaveipam.client import responses
-from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.pledges import GetPledge, Pledge
 from weaveipam.core.protocol.requests.remote import AskMembers, MemberResponses
 from weaveipam.core.protocol.requests.status import GetServicePools, ServicePools
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool
-from weaveipam.daemon.http.holders import ELECTION
-from weaveipam.daemon.http.replies import expect_response
+from weaveipam.daemon.queries.refusals import expect_response
+from weaveipam.daemon.queries.sources import Sources
 
 
 class ServiceUsage(NamedTuple):
@@ -52,11 +49,9 @@ class ServiceUsage(NamedTuple):
         )
 
 
-async def read_service_usage(
-    app: web.Application, ask: Ask, reports: MemberResponses, wait_s: float
-) -> ServiceUsage:
+async def read_service_usage(sources: Sources, reports: MemberResponses, wait_s: float) -> ServiceUsage:
     """Returns what completes the usage in `reports`, which is nothing if all members have responded."""
-    election = app.get(ELECTION)
+    ask, election = sources.ask, sources.election
     if not reports.silent or election is None or (texts := election.addresses()) is None:
         return ServiceUsage()
     listed = await expect_response(ask, GetServicePools(with_groups=True), ServicePools)

@@ -1,4 +1,4 @@
-"""Finds out what a name refers to, and responds with its description."""
+"""Finds out what a name refers to, and returns its description."""
 
 from __future__ import annotations
 
@@ -7,32 +7,26 @@ from collections.abc import Collection
 from functools import partial
 from typing import TypeAlias
 
-from aiohttp import web
-
 from ring.address import format_address
 from weaveipam.client import responses
 from weaveipam.client.documents import KIND_SPELLINGS, SUBJECT_KINDS
 from weaveipam.client.silent_members import names_of
 from weaveipam.core.protocol.keys import User
 from weaveipam.core.protocol.name_pools import is_automatic_name
-from weaveipam.core.protocol.requests import Ask, Reason, Refusal
+from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import GetAllocations
 from weaveipam.core.protocol.requests.history import ANY_NAMESPACE, GetHistory
 from weaveipam.core.protocol.requests.pools import GetNetworks, GetPools, Networks, PoolList
 from weaveipam.core.protocol.requests.status import GetMembers, MemberList, MemberView
 from weaveipam.core.protocol.wording import did_you_mean
-from weaveipam.daemon.http import schema
-from weaveipam.daemon.http.describe import users
-from weaveipam.daemon.http.describe.addresses import describe_address
-from weaveipam.daemon.http.describe.nodes import describe_node
-from weaveipam.daemon.http.describe.pools import describe_pool
-from weaveipam.daemon.http.describe.report import Report
-from weaveipam.daemon.http.fields import Fields
-from weaveipam.daemon.http.history import parse_logged_address
-from weaveipam.daemon.http.holders import USER_KINDS, Holders, contains_text, is_named, user_in, user_named
-from weaveipam.daemon.http.member_queries import MemberQueries
-from weaveipam.daemon.http.operations import routes_of
-from weaveipam.daemon.http.replies import NodeRefusalError, as_json, expect_response
+from weaveipam.daemon.queries.describe import users
+from weaveipam.daemon.queries.describe.addresses import describe_address
+from weaveipam.daemon.queries.describe.nodes import describe_node
+from weaveipam.daemon.queries.describe.pools import describe_pool
+from weaveipam.daemon.queries.describe.report import Report
+from weaveipam.daemon.queries.history import parse_logged_address
+from weaveipam.daemon.queries.holders import USER_KINDS, contains_text, is_named, user_in, user_named
+from weaveipam.daemon.queries.refusals import NodeRefusalError, expect_response
 from weaveipam.errors import RequestError
 
 _Found: TypeAlias = dict[User, list[responses.Allocation]]
@@ -41,21 +35,8 @@ _WORKLOADS = ("service", "pod")
 _NOT_A_RANGE = "This describes one address, not a range. For a pool, run `weaveipam describe pool NAME`."
 
 
-def routes(ask: Ask) -> list[web.RouteDef]:
-    """Returns the route `/v1/cluster/describe`."""
-    return routes_of(describe=partial(_describe, MemberQueries(ask)))
-
-
-async def _describe(members: MemberQueries, request: web.Request, params: Fields) -> web.Response:
-    name, kind = request.match_info["name"], params["kind"]
-    schema.lookup_request(name, None)  # rejects a name that is too long
-    holders = Holders(members, request.app, params["wait"])
-    report = Report(request.app, holders, is_full=params["all"], is_cached=params["cached"])
-    return as_json(await _describe_text(report, name, kind))
-
-
-async def _describe_text(report: Report, text: str, kind: str | None) -> responses.Description:
-    """Describes an address, or else what has the text as its name."""
+async def describe(report: Report, text: str, kind: str | None) -> responses.Description:
+    """Describes an address, or else what has the text as its name. Raises NodeRefusalError, RequestError."""
     if kind in (None, "address") and (address := parse_logged_address(text)):
         await describe_address(report, *address)
         if "/" in text and all(row["address"] != text for row in report.addresses):
@@ -81,7 +62,7 @@ async def _describe_name(report: Report, name: str, kinds: Collection[str]) -> r
         prefix, _, rest = name.partition("/")
         if not found and rest and len(kinds) > 1 and prefix in KIND_SPELLINGS:
             report.missing.clear()  # those notes were about the search for the whole text
-            return await _describe_text(report, rest, KIND_SPELLINGS[prefix])
+            return await describe(report, rest, KIND_SPELLINGS[prefix])
         if not found and similar:
             return report.document(None, sorted(similar))
     if len(found) > 1:

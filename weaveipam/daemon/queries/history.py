@@ -18,7 +18,7 @@ from weaveipam.core.protocol.requests.remote import MemberResponses
 from weaveipam.core.protocol.requests.status import MemberList
 from weaveipam.core.protocol.values import MemberState, Pool
 from weaveipam.core.protocol.wording import listed
-from weaveipam.daemon.http.documents import time_text
+from weaveipam.daemon.documents import time_text
 
 _PORT = r"(?:[:.#/]\d{1,5})?"
 _LOG_FORMATS = tuple(

@@ -9,8 +9,6 @@ from contextlib import suppress
 from heapq import nsmallest
 from typing import TypeVar
 
-from aiohttp import web
-
 from ring.address import parse_address, parse_range
 from weaveipam.client import responses
 from weaveipam.client.cluster_problems import ClusterProblem
@@ -25,21 +23,19 @@ from weaveipam.core.protocol.requests.remote import GetReport, MemberReport
 from weaveipam.core.protocol.requests.status import GetMembers, GetServicePools, MemberList, ServicePools
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, INTERFACE_LABEL, MANAGED_BY_SERVICES, Pool
 from weaveipam.core.protocol.wording import NAMED_MAX
-from weaveipam.daemon.http.check import FINDINGS
-from weaveipam.daemon.http.cluster_reports import check_cluster
-from weaveipam.daemon.http.documents import allocation_document, time_text
-from weaveipam.daemon.http.history import find_gaps
-from weaveipam.daemon.http.holders import Holders, user_in, user_named
-from weaveipam.daemon.http.replies import NodeRefusalError, expect_response
+from weaveipam.daemon.documents import allocation_document, time_text
 from weaveipam.daemon.kubernetes.services.model import ServedAddress
 from weaveipam.daemon.kubernetes.workloads import WorkloadReader
+from weaveipam.daemon.queries.history import find_gaps
+from weaveipam.daemon.queries.holders import Holders, user_in, user_named
+from weaveipam.daemon.queries.refusals import NodeRefusalError, expect_response
+from weaveipam.daemon.queries.reports import check_cluster
+from weaveipam.daemon.queries.sources import Sources
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import ApiError
 
 T = TypeVar("T")
 
-WORKLOADS: web.AppKey[WorkloadReader | None] = web.AppKey("workloads")
-"""The application key for the reader of Services and pods, which only a daemon on Kubernetes has."""
 ROWS_MAX = 20
 """The length of a shortened list of addresses or matches, which leaves room for the rest on one screen."""
 EARLIER_MAX = 3
@@ -54,16 +50,16 @@ class Report:
     The description for one request. Its attributes are the fields of `responses.Description`.
 
     Args:
-        app: The application that serves the request.
-        holders: Queries the members.
+        sources: What the description is read from.
+        wait_s: Seconds to wait for the members.
         is_full: Whether the client wants long lists in full.
         is_cached: Whether a recent scan of Kubernetes is sufficient for the findings.
     """
 
-    def __init__(self, app: web.Application, holders: Holders, *, is_full: bool, is_cached: bool) -> None:
-        self.app = app
-        self.holders = holders
-        self.ask = holders.members.ask
+    def __init__(self, sources: Sources, wait_s: float, *, is_full: bool, is_cached: bool) -> None:
+        self.sources = sources
+        self.holders = Holders(sources, wait_s)
+        self.ask = sources.ask
         self.is_full = is_full
         self._is_cached = is_cached
         self.facts: list[responses.Fact] = []
@@ -111,7 +107,7 @@ class Report:
 
     async def read_kubernetes(self, read: Callable[[WorkloadReader], Awaitable[T]]) -> T | None:
         """Returns what `read` reads, or None outside Kubernetes or if the API server does not respond."""
-        if (reader := self.app.get(WORKLOADS)) is None:
+        if (reader := self.sources.workloads) is None:
             return None
         try:
             async with asyncio.timeout(KUBERNETES_TIMEOUT_S):
@@ -202,7 +198,7 @@ class Report:
     async def check_cluster(self) -> responses.ClusterCheck:
         """Returns the problems of the whole cluster. Its cost grows with the cluster."""
         wait_s = self.holders.wait_s
-        check = await check_cluster(self.app, self.ask, Inspection(), wait_s, rescans=not self._is_cached)
+        check = await check_cluster(self.sources, Inspection(), wait_s, rescans=not self._is_cached)
         self.holders.note_unanswered(check["unanswered"])
         unchecked = (it for it in check["problems"] if it["kind"] == "kubernetes-unchecked")
         self.missing += [problem["summary"] for problem in unchecked]
@@ -246,7 +242,7 @@ class Report:
 
     def add_finding(self, finding: ClusterProblem) -> None:
         """Adds a finding of this daemon, unless it is acknowledged."""
-        self.findings += self.app[FINDINGS].unacknowledged([finding])
+        self.findings += self.sources.findings.unacknowledged([finding])
 
 
 def new_row(address: str | None, users: Iterable[User], why: str = "") -> responses.AddressUse:

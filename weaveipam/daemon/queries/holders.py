@@ -12,8 +12,6 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import replace
 from itertools import chain
 
-from aiohttp import web
-
 from ring.address import parse_address
 from ring.ring import Peer
 from weaveipam.client import responses
@@ -22,13 +20,11 @@ from weaveipam.core.protocol.requests.allocation import GetAllocations
 from weaveipam.core.protocol.requests.history import CONTAINER_LABEL
 from weaveipam.core.protocol.requests.remote import AskMembers, MemberRequest, MemberResponses
 from weaveipam.core.protocol.values import MANAGED_BY_LABEL, MANAGED_BY_SERVICES, MemberState
-from weaveipam.daemon.http.member_queries import PAGE, MemberQueries, allocation_documents, unanswered_members
-from weaveipam.daemon.kubernetes.services.driver import ElectionDriver
 from weaveipam.daemon.kubernetes.services.model import ServedAddress
 from weaveipam.daemon.paging import yield_to_clients
+from weaveipam.daemon.queries.members import PAGE, MemberQueries, allocation_documents, unanswered_members
+from weaveipam.daemon.queries.sources import Sources
 
-ELECTION: web.AppKey[ElectionDriver | None] = web.AppKey("election")
-"""The application key for the election of announcers, which only a daemon on Kubernetes has."""
 USER_KINDS = ("pod", "service", "claim", "container", "key")
 SECOND_WAIT_S = 0.5
 """Seconds to wait for the members once one has timed out, so that its timeouts do not add up."""
@@ -62,9 +58,9 @@ def contains_text(allocation: responses.Allocation, text: str) -> bool:
 class Holders:
     """The queries for one client's request. `unanswered` accumulates the members that did not respond."""
 
-    def __init__(self, members: MemberQueries, app: web.Application, wait_s: float) -> None:
-        self.members = members
-        self.election = app.get(ELECTION)
+    def __init__(self, sources: Sources, wait_s: float) -> None:
+        self.members = MemberQueries(sources.ask)
+        self.election = sources.election
         self.wait_s = wait_s
         self._unanswered: dict[tuple[str, str], responses.SilentMember] = {}
 

@@ -19,8 +19,8 @@ from weaveipam.core.protocol.requests.remote import (
     SilentMember,
 )
 from weaveipam.core.protocol.values import MemberState
-from weaveipam.daemon.http.documents import allocation_document, identity
-from weaveipam.daemon.http.replies import NodeRefusalError, expect_response
+from weaveipam.daemon.documents import allocation_document, identity
+from weaveipam.daemon.queries.refusals import NodeRefusalError, expect_response
 
 PAGE = 250
 """The number of allocations that a member sends per page."""

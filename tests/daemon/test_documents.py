@@ -40,7 +40,7 @@ from weaveipam.core.protocol.values import (
     PoolRange,
     RingId,
 )
-from weaveipam.daemon.http.documents import PROBLEMS, response_document
+from weaveipam.daemon.documents import PROBLEMS, response_document
 
 PEER = Peer("n1", 0xAB)
 POOL = Pool(

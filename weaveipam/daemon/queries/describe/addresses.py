@@ -11,9 +11,9 @@ from weaveipam.core.protocol.requests.allocation import GetAllocations, Lookup, 
 from weaveipam.core.protocol.requests.history import GetHistory
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList, PoolUse
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, PoolRange
-from weaveipam.daemon.http.describe.report import Report, contains
-from weaveipam.daemon.http.describe.users import explain_outage
-from weaveipam.daemon.http.replies import expect_response
+from weaveipam.daemon.queries.describe.report import Report, contains
+from weaveipam.daemon.queries.describe.users import explain_outage
+from weaveipam.daemon.queries.refusals import expect_response
 
 
 async def describe_address(report: Report, family: Family, address: int) -> None:

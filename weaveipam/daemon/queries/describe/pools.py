@@ -17,10 +17,9 @@ from weaveipam.core.protocol.requests.allocation import GetAllocations
 from weaveipam.core.protocol.requests.remote import GetReport
 from weaveipam.core.protocol.values import MANAGED_BY_LABEL, Pool
 from weaveipam.core.protocol.wording import short_count
-from weaveipam.daemon.http.cluster_reports import read_usage
-from weaveipam.daemon.http.describe.report import ROWS_MAX, Report, mentions, new_row, pool_with, words_in
-from weaveipam.daemon.http.pool_origins import find_origins
 from weaveipam.daemon.kubernetes.check.services import CONTROLLER_DOWN, PENDING
+from weaveipam.daemon.queries.describe.report import ROWS_MAX, Report, mentions, new_row, pool_with, words_in
+from weaveipam.daemon.queries.reports import read_usage
 
 LISTED_MAX = 2000
 """The most addresses that are fetched at once to show the first. More are fetched in growing windows."""
@@ -51,7 +50,7 @@ async def describe_pool(report: Report, pool: Pool) -> None:
     """Describes one of the cluster's pools."""
     holders = report.holders
     report.say("Serves", _serves(pool))
-    if origin := (await find_origins(report.app, [pool])).get(pool.name):
+    if origin := (await report.sources.find_origins([pool])).get(pool.name):
         report.say("Defined by", origin.defined_by)
     report.say("Ranges", report.join([format_range(part.family, part.range) for part in pool.ranges]))
     for key, values in _settings(pool).items():
@@ -59,7 +58,7 @@ async def describe_pool(report: Report, pool: Pool) -> None:
     report.say("Access", _access(pool))
     reports = await holders.ask(GetReport())
     usage = await read_usage(
-        report.app, report.ask, reports, holders.wait_s, lambda total, _: total.pool == pool.name
+        report.sources, reports, holders.wait_s, lambda total, _: total.pool == pool.name
     )
     for counts in usage:
         report.say(f"IPv{counts['family']} usage" if usage[1:] else "Usage", _usage(counts))

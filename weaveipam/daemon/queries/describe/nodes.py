@@ -16,9 +16,9 @@ from weaveipam.core.protocol.requests.status import MemberView
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.core.protocol.wording import short_count
 from weaveipam.core.rules import RULES
-from weaveipam.daemon.http.describe.report import Report
-from weaveipam.daemon.http.replies import expect_response
 from weaveipam.daemon.kubernetes.services.model import ServedAddress
+from weaveipam.daemon.queries.describe.report import Report
+from weaveipam.daemon.queries.refusals import expect_response
 
 
 async def describe_node(report: Report, member: MemberView) -> None:

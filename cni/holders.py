@@ -22,7 +22,7 @@ from weaveipam.core.protocol.wording import (
     RELEASE_ADVICE,
     USED_ELSEWHERE_ADVICE,
 )
-from weaveipam.daemon.check import held_for_vms
+from weaveipam.daemon.check import held_for_vms, idle_names
 
 if TYPE_CHECKING:
     from weaveipam.client import responses
@@ -59,9 +59,9 @@ def explain_changed_network(request: Allocate, error: CniError) -> CniError | No
 
 async def explain_shortage(ask: Ask, request: Allocate, error: CniError, *, is_secondary: bool) -> CniError:
     """
-    Returns the error for a full pool or range, with the virtual machines that hold its addresses.
+    Returns the error for a full pool or range, with the VMs and idle names that hold its addresses.
 
-    The error never advises a release, because the addresses of containers are released automatically.
+    The error never advises to release a container's address, because that happens automatically.
     """
     message, details = error.message.replace(RELEASE_ADVICE, ""), error.details
     # Other pods skip the lookup, because in a full pod pool all nodes would keep listing all allocations.
@@ -74,6 +74,9 @@ async def explain_shortage(ask: Ask, request: Allocate, error: CniError, *, is_s
         ] or [GetAllocations(pool=pool) for kind, pool in error.findings if kind == POOL_FULL]
         if held := await held_for_vms.describe_held(ask, queries):
             message, details = f"{message.removesuffix('.')}. {held}", held_for_vms.ADVICE
+    for kind, pool in error.findings if request.sticky else ():
+        if kind == POOL_FULL and (idle := await idle_names.describe_idle(ask, pool)):
+            message, details = f"{message.removesuffix('.')}. {idle}", idle_names.ADVICE
     return CniError(error.code, message, details, error.findings, blame=error.blame, cause=error.cause)
 
 

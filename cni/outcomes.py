@@ -15,21 +15,20 @@ from cni.environ import parse_environment
 from cni.framing import Call
 from cni.whereabouts import apply_defaults
 from weaveipam.core.protocol.refusals import Cause
-from weaveipam.daemon.check.refusals import RefusalTracker, Rejection, describe_target
+from weaveipam.daemon.check.refusals import RefusalTracker, Rejection, describe_target, pools_in
 
 
 def record_add(refusals: RefusalTracker, call: Call, error: CniError | None) -> None:
     """Records an ADD. `error` is None if it succeeded."""
     if error is None and refusals.is_empty:
         return
-    client, target = _identify(call)
+    client, target, pools = _identify(call)
     if error is None:
         refusals.note_success(client, target)
         return
     sentences = (error.message.rstrip("."), error.details[:1].upper() + error.details[1:])
-    refusals.note_rejection(
-        Rejection(client, target, _reason_of(error), ". ".join(filter(None, sentences)), error.findings)
-    )
+    message = ". ".join(filter(None, sentences))
+    refusals.note_rejection(Rejection(client, target, _reason_of(error), message, error.findings, pools))
 
 
 def _reason_of(error: CniError) -> str:
@@ -41,8 +40,9 @@ def _reason_of(error: CniError) -> str:
     return error.code.name.lower().replace("_", "-")
 
 
-def _identify(call: Call) -> tuple[str, str]:
-    """Returns descriptions of a call's client and of where it allocates from, as far as it can be parsed."""
+def _identify(call: Call) -> tuple[str, str, tuple[str, ...]]:
+    """Returns a call's client, where it allocates from and the pools that it specifies, as far as known."""
+    pools: tuple[str, ...] = ()
     client, target = f"container {call.environ.get('CNI_CONTAINERID', '')}", "an invalid CNI configuration"
     with suppress(Exception):  # the call may have failed because parsing it raises an unexpected exception
         environment = parse_environment(call.environ)
@@ -52,4 +52,5 @@ def _identify(call: Call) -> tuple[str, str]:
         client += f" ({environment.ifname})"
         request = read_request(apply_defaults(call), environment.args.ips)
         target = describe_target(request.wants) or f"CNI network {request.network.name}"
-    return client, target
+        pools = pools_in(request.wants)
+    return client, target, pools

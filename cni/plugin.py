@@ -151,7 +151,7 @@ class Sticky(NamedTuple):
 class Plugin:
     """Handles CNI calls. It keeps no state between calls, so any number of them can run concurrently."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - most arguments are optional
         self,
         ask: Ask,
         find: Find | None = None,

@@ -161,3 +161,16 @@ subjects:
   - kind: ServiceAccount
     name: weaveipam
     namespace: kube-system
+---
+# For people, not for the daemons. Nothing is bound to it: see docs/kubernetes/security.md.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: weaveipam-pool-viewer
+  labels:
+    app.kubernetes.io/name: weaveipam
+rules:
+  # To see which pools exist, whom they serve, and how full they are.
+  - apiGroups: [weaveipam.io]
+    resources: [weavepools, weavereservations]
+    verbs: [get, list, watch]

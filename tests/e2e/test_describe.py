@@ -4,21 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Callable, Iterator
-from dataclasses import dataclass
-from functools import partial
+from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 from urllib.parse import quote
 
 import pytest
 
 from simulations.testbeds.apiserver import ApiServer
-from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.announcing_cluster import AnnouncingCluster
-from simulations.testbeds.hosts.namespaces import why_unavailable
-from simulations.testbeds.installation import NAMESPACE
-from simulations.testbeds.waiting import async_wait_until
 from support.browser import browsing, chromium
 from support.client_kinds import (
     AUTOMATIC,
@@ -26,132 +20,33 @@ from support.client_kinds import (
     NAMED,
     STATIC,
     TENANT,
-    ClientKind,
     Lot,
     Request,
-    Rig,
-    running_clients,
 )
-from support.machine_claims import DEPLOY
+from support.described_world import World, running_world, three_nodes
 from support.plugin_user import plugin_user
 from support.real_page import serving_ui
-from weaveipam.controller.leader_election import LeaderElection
-from weaveipam.controller.log import Log
-from weaveipam.controller.pools.deletion import POOLS
+from weaveipam.controller.secondary_networks.nads import NADS
 from weaveipam.kube.client import EVENTS, PODS, Object
-from weaveipam.kube.discovery import LEASE, SLICES
-from weaveipam.kube.objects import condition_of
 from weaveipam.kube.service_status import SERVICES
-from weaveipam.system.clock import Clock
-from weaveipam.system.tasks import in_background
 
 pytestmark = [pytest.mark.slow, pytest.mark.root]
-
-NODES = ("node-1", "node-2", "node-3")
-LAN = {"ranges": ["172.30.0.200-172.30.0.219"], "services": "layer2", "exclude": ["172.30.0.205"]}
-WAIT_S = 90.0
-
-
-@dataclass
-class World:
-    """Three nodes with all kinds of client. Commands go to node-2, and the clients use node-1."""
-
-    cluster: AnnouncingCluster
-    clients: dict[str, ClientKind]
-
-    @property
-    def rig(self) -> Rig:
-        """The controller and the administrator."""
-        return self.clients["HTTP"].rig
-
-    async def run(self, *words: str) -> str:
-        """Returns all output of a command, with single spaces between the words of a line."""
-        ran = await asyncio.to_thread(forks.run, "--socket", self.cluster.daemons["node-2"].socket, *words)
-        return "\n".join(" ".join(line.split()) for line in (ran.stdout + ran.stderr).splitlines())
-
-    async def ask(self, target: str) -> Any:
-        """Returns the response to a GET request."""
-        return await asyncio.to_thread(self.cluster.daemons["node-2"].ask, "GET", target)
-
-    async def describe(self, *words: str, shows: str = "") -> str:
-        """Returns the output of `describe`, once it contains a text."""
-        run = partial(self.run, "describe", *words)
-        return str(await async_wait_until(run, accept=lambda it: shows in it, pause_s=0.2, timeout_s=WAIT_S))
-
-    async def until(self, read: Callable[[], Any]) -> Any:
-        """Lets the controller work until an async function returns something, and returns that."""
-        await self.rig.controller.hasten(read, pause_s=0.1, timeout_s=WAIT_S)
-        return await read()
-
-    async def add_pool(self, name: str, spec: Object) -> None:
-        """Creates a WeavePool, and waits until it is ready."""
-
-        async def is_ready() -> bool:
-            return condition_of((await self.rig.objects(POOLS, None))[name], "Ready").get("status") == "True"
-
-        await self.rig.apply(POOLS, name, spec, None)
-        await self.until(is_ready)
-
-    async def add_service(self, name: str, port: int = 80, policy: str = "Cluster", **notes: str) -> None:
-        """Creates a Service without endpoints. `notes` are our annotations."""
-        spec = {"type": "LoadBalancer", "ports": [{"port": port}], "selector": {"app": name}}
-        annotations = {f"weaveipam.io/{key.replace('_', '-')}": text for key, text in notes.items()}
-        await self.rig.apply(
-            SERVICES, name, {**spec, "externalTrafficPolicy": policy}, annotations=annotations
-        )
-
-    async def address_of(self, service: str) -> str:
-        """Waits for the address of a Service."""
-
-        async def read() -> str:
-            status = (await self.rig.objects(SERVICES))[service]["status"]
-            return next((it["ip"] for it in status["loadBalancer"].get("ingress", ())), "")
-
-        return str(await self.until(read))
-
-    async def start_endpoint(self, service: str, node: str) -> None:
-        """Gives a Service a ready endpoint on a node."""
-        metadata = {"name": service, "labels": {"kubernetes.io/service-name": service}}
-        endpoints = [{"addresses": ["10.32.0.9"], "nodeName": node}]
-        new = {"metadata": metadata, "addressType": "IPv4", "endpoints": endpoints}
-        await self.rig.admin.create(SLICES[0], new, TENANT)
-
-    async def announce_elsewhere(self, address: str, *services: str) -> str:
-        """Makes a node announce an address that neither owns it nor has its allocation, and returns it."""
-        lookup = await self.ask(f"/v1/cluster/lookup/{address}")
-        node = min(set(NODES) - {lookup["owner"], lookup["found"][0]["node"]})
-        for service in services:
-            await self.start_endpoint(service, node)
-        await self.describe(address, shows=f"Announced by: {node}")
-        return node
 
 
 @pytest.fixture
 def cluster(
     own_api_server: ApiServer, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[AnnouncingCluster]:
-    """Three running nodes, with production timings so that CPU load makes none of them seem dead."""
-    if why := why_unavailable():
-        pytest.skip(why)
-    directory = tmp_path_factory.mktemp("describe")
-    with AnnouncingCluster(directory, own_api_server.kubeconfig, 3, "lan") as started:
-        started.allow(DEPLOY / "services" / "node-rights.yaml")
-        started.install_controller()
-        started.start(*NODES)
-        started.wait_for_profiles()
+    """Three running nodes."""
+    with three_nodes(own_api_server, tmp_path_factory.mktemp("describe")) as started:
         yield started
 
 
 @pytest.fixture
 async def world(cluster: AnnouncingCluster) -> AsyncIterator[World]:
     """The cluster with its controller and the Service pool `lan`."""
-    async with running_clients(cluster, [*CLIENTS.values()]) as clients:
-        world = World(cluster, dict(zip(CLIENTS, clients, strict=True)))
-        clock, log = Clock(), world.rig.controller.reports.append
-        election = LeaderElection(world.rig.admin, NAMESPACE, LEASE, "test", Log(log, clock.now), clock)
-        async with in_background(election.run(partial(asyncio.sleep, 3600))):  # so that a controller leads
-            await world.add_pool("lan", LAN)
-            yield world
+    async with running_world(cluster) as running:
+        yield running
 
 
 class Client(NamedTuple):
@@ -206,8 +101,13 @@ async def test_each_kind_of_client_is_found_by_name_and_by_address(world: World,
         for subject in (client.name, client.address):
             for command in (["describe"], ["lookup", "--network", network], ["history"]):
                 text = await world.run(*command, subject)
-                assert all(part in text for part in client), (command, subject, text)
+                # The history does not record which node has announced a Service.
+                is_nameless = command == ["history"] and row["users"][0]["kind"] == "service"
+                assert all(part in text for part in client[:2]), (command, subject, text)
+                assert ("node-" not in text) if is_nameless else (client.node in text), (command, text)
         assert client.address in await world.run("describe", client.name.rpartition("/")[2])
+    nad = min(await world.rig.objects(NADS))
+    assert "the secondary interfaces of pods" in await world.run("describe", f"{TENANT}/{nad}")
 
     if chromium() is None:
         pytest.skip("Chromium is not installed, so only the commands were tested")
@@ -250,7 +150,7 @@ async def test_services_pools_and_nodes(world: World) -> None:
     assert f"{tcp.address} {tcp.name}, {udp.name} {tcp.node} " in text
     assert "shop" not in text
     text = await world.describe("public")
-    assert "Access: only namespaces with team=shop (restricted), on request (manual)" in text
+    assert "Access: only namespaces with team=shop, on request (manual)" in text
     assert f"- {TENANT}/shop pending" in text
     assert "service-pending" in text
     assert "Rule: The pool's setting exclude lists it." in await world.describe("172.30.0.205")
@@ -259,7 +159,7 @@ async def test_services_pools_and_nodes(world: World) -> None:
     assert "excluded" not in await world.describe("pool", "public")
     text = await world.describe("pool", "lan")
     assert f"- {TENANT}/excluded - pending" in text
-    assert text.endswith("pool lan never allocates 172.30.0.205. Ask for another address.")
+    assert text.endswith("pool lan never allocates 172.30.0.205.\n- Ask for another address.")
     assert "It is the address of the node node-1" in await world.describe("172.30.0.1")
 
     await check_shared_addresses(world, tcp, udp)
@@ -284,7 +184,7 @@ async def check_outages(world: World, web: str) -> None:
     assert "Announces: 1 address, including 1 that no other node can take over now\n" in text
     assert "Quorum: kept without this node (2 of 3 voting members)" in text
     await asyncio.to_thread(world.cluster.kill, "node-1")  # it has the allocations
-    assert "Pods: unknown" in await world.describe("node-1", shows="State: dead")
+    assert "Pods: unknown" in await world.describe("node-1", shows="Daemon: dead")
     assert "Quorum: lost without this node (1 of 3" in await world.describe("node-3")
     text = await world.describe("pool", "lan")
     assert "Usage: 2 used, 17 free\n" in text
@@ -332,4 +232,5 @@ async def test_pods(world: World, own_api_server: ApiServer, tmp_path: Path) -> 
     assert f"pod {TENANT}/any\nservice {TENANT}/any" in await world.describe("any")
 
     user = await asyncio.to_thread(plugin_user, own_api_server.kubeconfig, tmp_path, world.cluster.daemons)
-    assert lot.last in await asyncio.to_thread(user.run, f"kubectl weaveipam describe pod/fixed -n {TENANT}")
+    for words in (f"describe pod/fixed -n {TENANT}", f"-n {TENANT} describe pod fixed"):
+        assert lot.last in await asyncio.to_thread(user.run, f"kubectl weaveipam {words}")

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import re
+import signal
 import socket
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, closing
@@ -337,3 +339,31 @@ async def test_the_http_port_has_the_page(
         await page.wait_text("1 member", "#title")
         assert await page.evaluate("location.hash") == "#pool=pods"
     assert token not in daemon.log.read_text()
+
+
+async def test_what_is_not_known_does_not_look_known(page: Page, tmp_path: Path) -> None:
+    """After a stall, old data looks old and then recovers. A dead node's addresses are not called unused."""
+    with (
+        running("abc", ("10.32.0.0/24",), tmp_path) as cluster,
+        serving_ui(cluster.daemons["a"].socket) as url,
+    ):
+        cluster.daemons["c"].ask("POST", "/v1/allocations", {"key": "k", "address": "10.32.0.240"})
+        await page.open(url)
+        await page.wait_text("healthy", "#verdict")
+        assert (pid := cluster.daemons["a"].pid)
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            await page.wait_text("last known state at", "#asked")
+            assert await page.text("#verdict") == "unknown"
+        finally:
+            os.kill(pid, signal.SIGCONT)
+        cluster.daemons["c"].kill()
+        await page.wait_text("c has been unreachable", "#story")
+        await page.wait_text("at least 0 used", "#totals")
+        await page.evaluate("document.querySelector('#map').focus()")
+        for _ in range(16):
+            await page.press("ArrowDown")
+        await page.wait_text("unknown: it may be in use", "#tip")
+
+        await page.evaluate("location.hash = 'pool=deleted'")
+        await page.wait_text("There is no pool deleted", "#no-pool")

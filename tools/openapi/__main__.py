@@ -84,6 +84,8 @@ def body_schemas(body: Body) -> dict[str, Schema]:
         schema, description = field.schema, field.description
         if inner := schema.get("$ref"):
             schemas, schema = schemas | body_schemas(inner), ref(inner.name)
+        elif inner := schema.get("items", {}).get("$ref"):
+            schemas, schema = schemas | body_schemas(inner), {**schema, "items": ref(inner.name)}
         if key in body.exclusions:
             others = ", ".join(f"`{other}`" for other in body.exclusions[key])
             description += f" Cannot be combined with {others}."

@@ -36,4 +36,7 @@ def announcements(*, preview: bool) -> None:
         )
     if unfit := document.get("unfit"):
         facts["unfit"] = ". ".join(dict.fromkeys(f"{it['node']} {it['why']}" for it in unfit))
-    emit(document, Table(COLUMNS, document["addresses"]), facts=facts or None)
+    rows = [
+        {**it, "why": f"unknown: {it['why']}"} if it.get("is_unknown") else it for it in document["addresses"]
+    ]
+    emit(document, Table(COLUMNS, rows), facts=facts or None)

@@ -31,6 +31,7 @@ from weaveipam.cli.flags import (
     timeout_option,
 )
 from weaveipam.client.errors import DaemonError, RefusedError, UnreachableError
+from weaveipam.core.protocol.text import decode_text
 from weaveipam.core.protocol.wording import SECONDS
 from weaveipam.errors import WeaveipamError
 
@@ -190,7 +191,9 @@ def client() -> Transport:
     if host is None:
         return Transport(Endpoint.of(socket_flag(), os.environ))
     try:
-        token = os.environ.get("WEAVEIPAM_TOKEN", "") if file is None else Path(file).read_text("ascii")
+        token = (
+            os.environ.get("WEAVEIPAM_TOKEN", "") if file is None else decode_text(Path(file).read_bytes())
+        )
     except (OSError, ValueError) as error:
         why = error.strerror if isinstance(error, OSError) else "the file does not contain a token"
         raise Failure(f"{file}: {why}") from None

@@ -80,7 +80,8 @@ def describe(*, words: Sequence[str], namespace: str | None, in_full: bool) -> N
         notes.append(
             ("Shortened", f"To see all: {shlex.join(['weaveipam', 'describe', *arguments, '--all'])}")
         )
-    _print_lines([*notes, *map(_finding_line, document["findings"])], after_blank=True)
+    findings = [line for finding in document["findings"] for line in _finding_lines(finding)]
+    _print_lines([*notes, *findings], after_blank=True)
 
 
 def _print_matches(document: responses.Description, name: str) -> None:
@@ -149,9 +150,10 @@ def _nodes(names: Sequence[str], count: int) -> str:
     return ", ".join(names) + (f" and {count - len(names)} more" if count > len(names) else "")
 
 
-def _finding_line(finding: responses.ClusterProblem) -> tuple[str, str]:
+def _finding_lines(finding: responses.ClusterProblem) -> list[tuple[str, str]]:
     nodes = f" on {_nodes(finding['nodes'][:3], len(finding['nodes']))}" if finding["nodes"] else ""
-    return finding["severity"].capitalize(), f"{finding['kind']}{nodes}: {finding['detail']}"
+    summary = finding["severity"].capitalize(), f"{finding['kind']}{nodes}: {finding['summary']}"
+    return [summary, *(("", f"- {step}") for step in finding["steps"])]
 
 
 def _print_lines(lines: Sequence[tuple[str, str]], *, after_blank: bool = False) -> None:
@@ -162,4 +164,4 @@ def _print_lines(lines: Sequence[tuple[str, str]], *, after_blank: bool = False)
     width = max(get_terminal_size().columns - indent, 20) if sys.stdout.isatty() else sys.maxsize
     for label, text in lines:
         parts = wrap(printable(text), width, break_long_words=False, break_on_hyphens=False)
-        print(f"{label + ':':{indent}}" + f"\n{'':{indent}}".join(parts))
+        print(f"{label and label + ':':{indent}}" + f"\n{'':{indent}}".join(parts))

@@ -12,10 +12,10 @@ import click
 from weaveipam.cli.allocations import user_rows
 from weaveipam.cli.cluster_requests import ask_cluster
 from weaveipam.cli.common import common, note, require_nonempty
-from weaveipam.cli.output import Table, emit
+from weaveipam.cli.output import Row, Table, emit
 from weaveipam.cli.timestamps import parse_period
 from weaveipam.client import api
-from weaveipam.core.protocol.values import DEFAULT_NETWORK
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, MANAGED_BY_SERVICES
 
 if TYPE_CHECKING:
     from weaveipam.client import responses
@@ -70,7 +70,7 @@ def history(subject: str, at: Period | None, since: Period | None, until: Period
     if first and last and first > last:
         raise click.UsageError(f"--since {first} is later than --until {last}")
     document = ask_cluster(api.history(subject, at=first, until=last or _END_OF_TIME))
-    rows = [{**entry, **row} for entry in document["entries"] for row in user_rows(entry["allocation"])]
+    rows = [{**entry, **row} for entry in document["entries"] for row in _rows(entry["allocation"])]
     network = "network" if any(row["network"] != DEFAULT_NETWORK for row in rows) else "network+"
     facts: dict[str, str] = {}
     if first or last:
@@ -91,6 +91,12 @@ def history(subject: str, at: Period | None, since: Period | None, until: Period
             note(gap["detail"])
     if not rows and not document["address"] and _POD_NAME.fullmatch(subject):
         note(f"for a pod or Service, use: weaveipam history NAMESPACE/{subject}")
+
+
+def _rows(allocation: responses.Allocation) -> list[Row]:
+    """Returns an allocation's rows. The daemon that has a Service's allocation is not its announcing node."""
+    is_service = MANAGED_BY_SERVICES in allocation["labels"].items()
+    return [{**row, "node": "-"} if is_service else row for row in user_rows(allocation)]
 
 
 def _known_since(members: Sequence[responses.MemberHistory]) -> str:

@@ -46,6 +46,7 @@ import webbrowser
 # weaveipam.kubectl.invocation
 
 EXIT_FAILED, EXIT_USAGE, EXIT_UNREACHABLE, EXIT_INTERRUPTED = 1, 2, 3, 130
+DEFAULT_NAMESPACE = "kube-system"
 KUBECTL_OPTIONS = frozenset(
     {"--kubeconfig", "--kuberc", "--context", "--cluster", "--user", "--namespace", "--cache-dir"}
     | {"--server", "--proxy-url", "--request-timeout", "--tls-server-name", "--certificate-authority"}
@@ -95,7 +96,7 @@ class PluginError(Exception):
 class Invocation:
     """A parsed command line, split into the arguments for kubectl, the plugin and weaveipam."""
 
-    namespace: str = "kube-system"
+    namespace: str = DEFAULT_NAMESPACE
     kubectl_options: list[str] = field(default_factory=list)
     """The other options for kubectl, as `NAME=VALUE`. Some can be repeated, such as `--as-group`."""
     node: str = ""
@@ -324,6 +325,39 @@ def _responds(invocation: Invocation, pod: Pod) -> bool:
             return True
     note(f"cannot run commands on {pod.node}; trying the next node")
     return False
+
+
+def run_on_any_pod(invocation: Invocation, command: Sequence[str], flags: tuple[str, ...]) -> int | None:
+    """
+    Runs a command that changes nothing with a single kubectl, which is much quicker than `choose_pod`.
+
+    Returns its exit status, or None if kubectl has not reached a pod in time.
+    """
+    kubectl = invocation.in_pod("daemonset/weaveipam", *command, flags=flags)
+    with subprocess.Popen(kubectl, stderr=subprocess.PIPE) as process:  # noqa: S603 - no shell is involved
+        try:
+            errors = process.communicate(timeout=PROBE_TIMEOUT_S)[1]
+        except subprocess.TimeoutExpired:
+            process.terminate()
+            return None
+    if process.returncode != 0 and b"command terminated with exit code" not in errors:
+        return None
+    sys.stderr.buffer.write(errors)
+    return process.returncode
+
+
+def assign_namespace(invocation: Invocation) -> None:
+    """Passes `-n NAME` from before the command on to it, unless the daemons are in that namespace."""
+    command = next(iter(invocation.words), "")
+    if invocation.namespace == DEFAULT_NAMESPACE or command not in COMMANDS_WITH_OPTION["--namespace"]:
+        return
+    if any(argument.partition("=")[0] == "--namespace" for argument in invocation.arguments):
+        return
+    if not running_pods(invocation):
+        at = invocation.positions[0] + 1
+        invocation.arguments.insert(at, f"--namespace={invocation.namespace}")
+        invocation.positions = [index + (index >= at) for index in invocation.positions]
+        invocation.namespace = DEFAULT_NAMESPACE
 
 
 # weaveipam.config.cluster_facts
@@ -2313,8 +2347,8 @@ Options:
                         commands have their own --node.
   --context NAME        The kubeconfig context.
   --kubeconfig FILE     The kubeconfig file.
-  -n, --namespace NAME  The namespace of the daemons. Default: kube-system. Put it before
-                        COMMAND too.
+  -n, --namespace NAME  Before COMMAND, the namespace of the daemons. Default: kube-system.
+                        If it has no daemons, it is passed to a COMMAND such as describe.
 
 The other global options of kubectl also work, such as --as and --request-timeout.
 To list them: kubectl options
@@ -2347,8 +2381,7 @@ def run(invocation: Invocation) -> int:
     For most commands, kubectl replaces this process, so the function does not return. Raises PluginError or
     OSError.
     """
-    words, pod = invocation.words, choose_pod(invocation)
-    command = [*PROGRAM, *invocation.arguments]
+    words, command, pod = invocation.words, [*PROGRAM, *invocation.arguments], choose_pod(invocation)
     if words == ["help"]:
         command = [*PROGRAM, "--help"]
     elif {"-h", "--help"} & {*invocation.arguments}:
@@ -2369,12 +2402,22 @@ def run(invocation: Invocation) -> int:
         return download(to_stdout, Path(words[-1]), is_backup=words[0] == "backup")
     flags: tuple[str, ...] = ("--stdin",)
     if os.isatty(0) and "-" not in command:
-        # A terminal would alter redirected output, and a pager needs the keyboard.
-        flags = ("--stdin", "--tty") if os.isatty(1) and os.isatty(2) else ()
+        flags = _terminal_flags()
     elif not os.isatty(0) and "-" in command and _reads_large_files(words):
         command = [*DRAIN_STDIN, *command]
     kubectl = invocation.in_pod(pod.name, *command, flags=flags)
     return os.execvp(kubectl[0], kubectl)  # noqa: S606 - kubectl on PATH
+
+
+def _describe(invocation: Invocation) -> int:
+    """Runs `describe`, which users repeat most and which can safely run twice, by the quickest way."""
+    status = run_on_any_pod(invocation, [*PROGRAM, *invocation.arguments], _terminal_flags())
+    return run(invocation) if status is None else status
+
+
+def _terminal_flags() -> tuple[str, ...]:
+    # A terminal would alter redirected output, and a pager needs the keyboard.
+    return ("--stdin", "--tty") if all(map(os.isatty, (0, 1, 2))) else ()
 
 
 def _selects_daemons(invocation: Invocation) -> bool:
@@ -2409,7 +2452,9 @@ def main() -> int:
         if invocation.words[:2] == ["import", "whereabouts"] and "--all-nodes" in invocation.arguments:
             return import_whereabouts(invocation)
         _reject_misspelling(next(iter(invocation.words), ""))
-        return run(invocation)
+        assign_namespace(invocation)
+        is_describe = invocation.words[:1] == ["describe"] and not invocation.node
+        return _describe(invocation) if is_describe else run(invocation)
     except PluginError as error:
         note(str(error))
         return error.status

@@ -10,8 +10,8 @@ The input is the response of that route without its `problems`. A *silent* membe
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING, NamedTuple
 
 from weaveipam.client.documents import Document
 from weaveipam.client.silent_members import advice_for, names_of, short_names
@@ -33,13 +33,25 @@ if TYPE_CHECKING:  # slow to import, and commands do not need it
     from weaveipam.client import responses
 
 
+class Wait(NamedTuple):
+    """Why a Service has no address."""
+
+    service: str
+    why: str
+    advice: str
+    pools: tuple[str, ...] = ()
+    """The pools that the reason concerns."""
+    addresses: tuple[str, ...] = ()
+    """The addresses that the reason concerns."""
+
+
 @dataclass(frozen=True, slots=True)
 class ClusterProblem(Problem):
-    """A problem, with the nodes and Services that it affects."""
+    """A problem, with the nodes that it affects."""
 
     nodes: tuple[str, ...] = ()
-    services: tuple[str, ...] = ()
-    """The Services that are pending or unannounced because of the problem, each as `NAMESPACE/NAME`."""
+    waits: tuple[Wait, ...] = field(default=(), compare=False)
+    """The reason of each pending Service. Only the daemon that has scanned Kubernetes knows them."""
 
     @classmethod
     def of(cls, document: Document, nodes: Iterable[str] = ()) -> ClusterProblem:
@@ -51,13 +63,16 @@ class ClusterProblem(Problem):
             document.get("subject", ""),
             tuple(Reference(**cause) for cause in document.get("causes", ())),
             advice,
-            (*document.get("nodes", ()), *nodes),
-            tuple(document.get("services", ())),
+            pools=tuple(document.get("pools", ())),
+            services=tuple(document.get("services", ())),
+            pods=tuple(document.get("pods", ())),
+            addresses=tuple(document.get("addresses", ())),
+            nodes=(*document.get("nodes", ()), *nodes),
         )
 
     def document(self) -> responses.ClusterProblem:
         """Returns the problem as the HTTP API and `weaveipam check` show it."""
-        return {**problem_document(self), "nodes": [*self.nodes], "services": [*self.services]}
+        return {**problem_document(self), "nodes": [*self.nodes]}
 
 
 def problem_document(problem: Problem) -> responses.Problem:
@@ -70,6 +85,10 @@ def problem_document(problem: Problem) -> responses.Problem:
         "summary": problem.summary,
         "steps": problem.steps,
         "causes": [{"kind": kind, "subject": subject} for kind, subject in problem.causes],
+        "pools": [*problem.pools],
+        "services": [*problem.services],
+        "pods": [*problem.pods],
+        "addresses": [*problem.addresses],
     }
 
 
@@ -277,4 +296,4 @@ def _full_pools(
         if services:
             cause += f". These Services are waiting for an address: {short_names(services)}"
         nodes = tuple(node["name"] for node in pool["nodes"])
-        yield ClusterProblem(POOL_FULL, f"{cause}. {remedy}", name, nodes=nodes, services=services)
+        yield ClusterProblem(POOL_FULL, f"{cause}.", name, nodes=nodes, services=services).with_advice(remedy)

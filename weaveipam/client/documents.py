@@ -13,8 +13,6 @@ Document: TypeAlias = Mapping[str, Any]
 """A JSON object whose fields are not type-checked."""
 MEMBERS_WAIT_S = 2.0
 """Seconds that the daemon waits for responses from other members, unless the request specifies `wait`."""
-UNKNOWN = "unknown: "
-"""The start of the `why` of a `bgp` address that is neither known to be served, nor an outage."""
 OUTAGE_S = 30.0
 """
 Seconds for which a Service address must stay unannounced before this is reported as an outage.
@@ -35,11 +33,6 @@ KIND_SPELLINGS = {
 """The `SUBJECT_KINDS`, by the words that users of kubectl try."""
 ALL_POOLS = "0"
 """The initial position in the feed of pool changes. Pass it as `after` to get every pool."""
-
-
-def is_unknown(why: str) -> bool:
-    """Returns whether the `why` of an announcement says that only nodes without a daemon may advertise it."""
-    return why.startswith(UNKNOWN)
 
 
 def is_outage(entry: Document) -> bool:

@@ -16,7 +16,7 @@ from weaveipam.client.api import Call
 from weaveipam.client.async_client import AsyncClient, method_of
 from weaveipam.client.async_transport import AsyncTransport
 from weaveipam.client.endpoint import Endpoint
-from weaveipam.client.errors import RefusedError
+from weaveipam.client.errors import InvalidRequestError, RefusedError
 from weaveipam.client.results import (
     AddressRange,
     Allocation,
@@ -27,6 +27,7 @@ from weaveipam.client.results import (
     allocation_of,
     silent_member_of,
 )
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.refusals import Cause
 
 
@@ -206,23 +207,24 @@ class InternalClient(AsyncClient):
         await self._call("PUT", "netbox", "problems", body={"problems": dict(details), "ttl": ttl_s})
 
     async def report_unserved(
-        self,
-        details: Sequence[str],
-        objects: int,
-        subjects: Sequence[str] = (),
-        reservations: Mapping[str, str] | None = None,
+        self, problems: Sequence[Problem], objects: int, reservations: Mapping[str, str] | None = None
     ) -> None:
         """
         Replaces the controller's findings in `weaveipam check`.
 
-        `details` describes the Kubernetes objects that the controller cannot serve. `objects` is the number
-        of those objects, and `subjects` has the subjects of the first findings. `reservations` has the text
-        of each finding `reserved-address-in-use`, by WeaveReservation.
+        `problems` describes the Kubernetes objects that the controller cannot serve, and `objects` is the
+        number of those objects. `reservations` has the text of each finding `reserved-address-in-use`, by
+        WeaveReservation.
         """
-        body = {"problems": [*details], "objects": objects, "subjects": [*subjects]}
+        subjects = [it.subject for it in problems if it.subject]
+        body = {"problems": [it.detail for it in problems], "objects": objects, "subjects": subjects}
         if reservations:
             body |= {"reservations": [*reservations], "reservation_problems": [*reservations.values()]}
-        await self._call("PUT", "controller", "problems", body=body)
+        concerned = [{"pools": [*it.pools], "services": [*it.services]} for it in problems]
+        try:
+            await self._call("PUT", "controller", "problems", body=body | {"concerned": concerned})
+        except InvalidRequestError:  # COMPAT(0.12.0, running): that release rejects the field
+            await self._call("PUT", "controller", "problems", body=body)
 
     # Any request
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection
 from typing import NamedTuple
 
@@ -14,6 +15,8 @@ _GENERATED = {
     "network-plan": ("a NetworkInstance or IPPrefix", "Add a prefix to the NetworkInstance."),
 }
 """The fields of `PoolOrigin` for the pools that a controller generates, by `MANAGED_BY_LABEL`."""
+_DERIVED_NAME_CHARACTERS_MAX = 55
+"""The maximum length of a pool name before a hash is appended, so that it stays within 63 characters."""
 
 
 class PoolOrigin(NamedTuple):
@@ -23,6 +26,11 @@ class PoolOrigin(NamedTuple):
     """A noun phrase, such as `WeavePool lan`."""
     how_to_grow: str
     """Sentences that say how to add addresses there. Backticks mark commands."""
+
+
+def pool_name_of_nad(namespace: str, name: str) -> str:
+    """Returns the name of the pool that is derived from a NetworkAttachmentDefinition, unless it is taken."""
+    return re.sub(r"[^a-z0-9]+$", "", f"nad.{namespace}.{name}"[:_DERIVED_NAME_CHARACTERS_MAX])
 
 
 def origin_of(pool: Pool, config: Config, configured: Collection[str] | None = None) -> PoolOrigin:

@@ -6,7 +6,7 @@ Controllers that use the same source share one watch, so each source keeps every
 
 from __future__ import annotations
 
-from weaveipam.config.cluster_facts import K3S_ARGUMENTS
+from weaveipam.config.cluster_facts import EXCLUDED, K3S_ARGUMENTS
 from weaveipam.kube.client import NAMESPACES, NODES, Object
 from weaveipam.kube.informer import Source
 from weaveipam.kube.objects import only_identity
@@ -17,7 +17,7 @@ OWN_LABELS = {"app.kubernetes.io/name": "weaveipam-controller"}
 DAEMON_PODS = "app.kubernetes.io/name=weaveipam"
 """The label selector for the pods of the DaemonSet."""
 
-_NODE_KEYS = ("weaveipam.io/", K3S_ARGUMENTS)
+_NODE_KEYS = ("weaveipam.io/", K3S_ARGUMENTS, EXCLUDED)
 _CONDITIONS = ("Ready", "NetworkUnavailable")
 
 

@@ -10,9 +10,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from weaveipam.config.pool_origin import pool_name_of_nad
 from weaveipam.controller.manager import Controller, Manager, Unserved
-from weaveipam.core.protocol.findings import FINDINGS_MAX, OBJECT_UNSERVED, Problem, one_line
+from weaveipam.controller.pools.deletion import POOLS
+from weaveipam.controller.secondary_networks.nads import NADS
+from weaveipam.core.protocol.findings import CONCERNED_MAX, FINDINGS_MAX, OBJECT_UNSERVED, Problem, one_line
 from weaveipam.core.protocol.wording import listed
+from weaveipam.kube.service_status import SERVICES
 
 INTERVAL_S = 5.0
 UNSERVED_S = 30.0
@@ -55,9 +59,7 @@ class UnservedReporter:
         if not (lasting or reservations or self._has_reported or (self._may_be_stale and not unserved)):
             return
         count = len({(item.kind, item.name) for item in lasting})
-        problems = describe(lasting)
-        details, subjects = [it.detail for it in problems], [it.subject for it in problems if it.subject]
-        await self._manager.daemon.report_unserved(details, count, subjects, reservations)
+        await self._manager.daemon.report_unserved(describe(lasting), count, reservations)
         self._has_reported, self._may_be_stale = bool(lasting or reservations), False
 
     def _collect(self) -> Iterator[Unserved]:
@@ -87,9 +89,17 @@ def describe(objects: Sequence[Unserved]) -> list[Problem]:
         subject = one_line(f"{kind}{'s' if names[1:] else ''} {listed(names)}", _NAMES_CHARACTERS_MAX)
         verb = "are" if names[1:] else "is"
         detail = f"{subject} {verb} not ready: {one_line(message, _MESSAGE_CHARACTERS_MAX)}."
-        problems.append(Problem(OBJECT_UNSERVED, detail, subject))
-    if rest := [f"{kind} {name}" for (kind, _), names in groups[FINDINGS_MAX:] for name in names]:
-        subject = one_line(listed(rest), _MESSAGE_CHARACTERS_MAX)
+        problems.append(_finding(detail, subject, [(kind, name) for name in names]))
+    if rest := [(kind, name) for (kind, _), names in groups[FINDINGS_MAX:] for name in names]:
+        subject = one_line(listed([*map(" ".join, rest)]), _MESSAGE_CHARACTERS_MAX)
         detail = f"More objects are not ready: {subject}. Run kubectl describe to see the reasons."
-        problems.append(Problem(OBJECT_UNSERVED, detail))
+        problems.append(_finding(detail, "", rest))
     return problems
+
+
+def _finding(detail: str, subject: str, objects: Sequence[tuple[str, str]]) -> Problem:
+    """Returns the finding about some objects, each given by its kind and name."""
+    pools = [name for kind, name in objects if kind == POOLS.name]
+    pools += [pool_name_of_nad(*name.partition("/")[::2]) for kind, name in objects if kind == NADS.name]
+    services = tuple(name for kind, name in objects if kind == SERVICES.name)[:CONCERNED_MAX]
+    return Problem(OBJECT_UNSERVED, detail, subject, pools=tuple(pools[:CONCERNED_MAX]), services=services)

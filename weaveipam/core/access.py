@@ -88,6 +88,8 @@ class Client(NamedTuple):
 
 
 _ANY_CLIENT = Client(Kind.OTHER, Labels({}), Labels({}))
+_ANY_POD = Client(Kind.POD, Labels({}), Labels({}), Labels({}))
+_ANY_SERVICE = Client(Kind.SERVICE, Labels({}), Labels({}))
 
 
 class Denial(NamedTuple):
@@ -121,6 +123,30 @@ def has_selectors(pool: Pool) -> bool:
 def limits_requests(pool: Pool) -> bool:
     """Returns whether a pool's selectors can deny a pod or Service that specifies the pool."""
     return pool.restricted or bool(pool.namespace_selector)
+
+
+def describe_access(pool: Pool) -> str:
+    """Returns which clients a pool serves automatically, and which on request, as `why_denied` decides."""
+    client, anybody = _ANY_POD, "any client"
+    if pool.holds_services:
+        client, anybody = _ANY_SERVICE, "any Service"
+    selectors = {noun: it for noun, it, _ in _selectors(pool, client) if it not in ("", BY_NAME_LABEL)}
+    binding = {noun: it for noun, it in selectors.items() if noun in _binding_nouns(pool, client)}
+    selected, admitted = (
+        " and ".join(f"{noun} with {selector}" for noun, selector in some.items())
+        for some in (selectors, binding)
+    )
+    on_request = f"only {admitted}" if admitted else anybody
+    is_manual = pool.manual if pool.holds_services else pool.is_opt_in
+    if is_manual or pool.service_selector == BY_NAME_LABEL:
+        return f"{on_request}, on request (manual)"
+    text = on_request if selected == admitted else f"{selected} automatically, and {on_request} on request"
+    return text if pool.pods or pool.holds_services else f"{text} (pods only on request)"
+
+
+def _binding_nouns(pool: Pool, client: Client) -> set[str]:
+    """Returns the nouns of the `_selectors` that a pod or Service must match although it specifies a pool."""
+    return {noun for noun, _, _ in _selectors(pool, client) if pool.restricted or noun == "namespaces"}
 
 
 def label_keys(pool: Pool) -> frozenset[str]:

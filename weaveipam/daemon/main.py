@@ -259,7 +259,8 @@ async def _start_backend(
     sources = _finding_sources(process, components, kubernetes)
     findings = Findings(sources, kubernetes.checks, reloader.acknowledged)
     counters = partial(collect_counters, driver, components.transport, process.reporter)
-    metrics = Metrics(ask, counters, findings, kubernetes.count_unannounced)
+    announced = kubernetes.election.announced_here if kubernetes.election else None
+    metrics = Metrics(ask, counters, findings, kubernetes.count_unannounced, announced)
     return Backend(ask, driver, kubernetes, findings, metrics)
 
 

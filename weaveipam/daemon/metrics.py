@@ -8,7 +8,7 @@ would make their cardinality unbounded.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
 from prometheus_client import CollectorRegistry, Counter, Histogram
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
@@ -71,7 +71,11 @@ def collect_counters(driver: Driver, transport: Transport, reporter: Reporter) -
 
 
 class Metrics:
-    """The daemon's metrics. `counts` is `collect_counters`, and `count_unannounced` may return None."""
+    """
+    The daemon's metrics. `counts` is `collect_counters`, and `count_unannounced` may return None.
+
+    `read_announced` returns each Service address that this node holds, with each of its Services.
+    """
 
     def __init__(
         self,
@@ -79,11 +83,13 @@ class Metrics:
         counts: Callable[[], Mapping[str, float]],
         findings: Findings,
         count_unannounced: Callable[[], int | None],
+        read_announced: Callable[[], Awaitable[Sequence[tuple[str, str]]]] | None = None,
     ) -> None:
         self._ask = ask
         self._counts = counts
         self._findings = findings
         self._count_unannounced = count_unannounced
+        self._read_announced = read_announced
         self._registry = CollectorRegistry()
         self._allocate_seconds = Histogram(
             "weaveipam_allocate_duration_seconds",
@@ -121,6 +127,8 @@ class Metrics:
             families += _node_metrics(status)
         if isinstance(progress, DecisionProgress) and progress.quorum is not None:
             families += _quorum_metrics(progress.quorum)
+        if self._read_announced:
+            families.append(_announced_metric(await self._read_announced()))
         families += _counter_metrics(self._counts())
         return b"".join([generate_latest(_Families(*families, *self._registry.collect())), *pool_lines])
 
@@ -176,6 +184,18 @@ def _counter_metrics(counts: Mapping[str, float]) -> Iterable[Metric]:
             if key == prefix or (labels and key.startswith(f"{prefix}.")):
                 family.add_metric(key.removeprefix(prefix).split(".")[1:], counts[key])
         yield family
+
+
+def _announced_metric(announced: Iterable[tuple[str, str]]) -> Metric:
+    # Prometheus would rename the labels `namespace` and `service`, because they describe the scraped pod.
+    family = GaugeMetricFamily(
+        "weaveipam_announced_address",
+        "1 for each layer 2 Service address that this node announces.",
+        labels=["address", "service_namespace", "service_name"],
+    )
+    for address, service in announced:
+        family.add_metric([address, *service.split("/")], 1)
+    return family
 
 
 def _node_metrics(status: Status) -> Iterable[Metric]:

@@ -27,8 +27,6 @@ FOREIGN_STATUS = "ForeignStatus"
 """The reason in `ASSIGNED` while the status contains only addresses that another controller wrote."""
 TWO_CONTROLLERS = "TwoControllers"
 """The reason in `ASSIGNED` until the controller restores addresses that another controller has replaced."""
-NO_POOL_SERVES = "no pool serves this Service"
-"""The start of the message in `ASSIGNED` if a Service requests no pool, and none selects it."""
 CONTESTED = "weaveipam.io/Contested"
 """The condition on a Service whose addresses another controller has recently replaced."""
 RECORD = "weaveipam.io/AnnounceAs"
@@ -39,6 +37,8 @@ ANNOTATION = "weaveipam.io/announce-as"
 """An annotation with a copy of that message. Backups keep it, so a restored Service regains its addresses."""
 ANNOUNCERS = "weaveipam.io/AnnounceFrom"
 """The condition whose message lists the `Announcers`, if the addresses may not be announced everywhere."""
+ANNOUNCED_BY = "weaveipam.io/AnnouncedBy"
+"""The condition that tells people which node announces each layer 2 address. No node reads it."""
 DEGRADED = "weaveipam.io/Degraded"
 """The condition on a Service that lacks an address of its manifest, or has one that clients cannot reach."""
 RESERVED_BY_LINK = "reserved by the subnet"
@@ -188,22 +188,3 @@ def _decode_entries(text: str) -> list[Announced]:
     return with_layer2(
         (entry for entry in entries if first[entry.address] is entry), layer2_addresses(entries)
     )
-
-
-_NO_FREE_ADDRESS = " has no free "
-
-
-def exhausted_message(sources: Iterable[str], families: str) -> str:
-    """Returns the start of the `ASSIGNED` condition's message if these pools or groups are full."""
-    return f"{', '.join(sources)}{_NO_FREE_ADDRESS}{families} address"
-
-
-def exhausted_pools(message: str) -> list[str]:
-    """
-    Returns the pools in an `exhausted_message`, because a condition has no field for them.
-
-    >>> exhausted_pools(exhausted_message(["pool lan", "group dmz"], "IPv4"))
-    ['lan']
-    """
-    sources, found, _ = message.partition(_NO_FREE_ADDRESS)
-    return [text.removeprefix("pool ") for text in sources.split(", ") if found and text.startswith("pool ")]

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 
 EXIT_FAILED, EXIT_USAGE, EXIT_UNREACHABLE, EXIT_INTERRUPTED = 1, 2, 3, 130
+DEFAULT_NAMESPACE = "kube-system"
 KUBECTL_OPTIONS = frozenset(
     {"--kubeconfig", "--kuberc", "--context", "--cluster", "--user", "--namespace", "--cache-dir"}
     | {"--server", "--proxy-url", "--request-timeout", "--tls-server-name", "--certificate-authority"}
@@ -58,7 +59,7 @@ class PluginError(Exception):
 class Invocation:
     """A parsed command line, split into the arguments for kubectl, the plugin and weaveipam."""
 
-    namespace: str = "kube-system"
+    namespace: str = DEFAULT_NAMESPACE
     kubectl_options: list[str] = field(default_factory=list)
     """The other options for kubectl, as `NAME=VALUE`. Some can be repeated, such as `--as-group`."""
     node: str = ""

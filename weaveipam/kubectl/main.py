@@ -20,7 +20,7 @@ from weaveipam.kubectl.invocation import (
     note,
     parse,
 )
-from weaveipam.kubectl.pods import choose_pod
+from weaveipam.kubectl.pods import assign_namespace, choose_pod, run_on_any_pod
 from weaveipam.kubectl.preflight.command import preflight
 from weaveipam.kubectl.take_over import take_over
 from weaveipam.kubectl.ui import open_ui
@@ -36,8 +36,8 @@ Options:
                         commands have their own --node.
   --context NAME        The kubeconfig context.
   --kubeconfig FILE     The kubeconfig file.
-  -n, --namespace NAME  The namespace of the daemons. Default: kube-system. Put it before
-                        COMMAND too.
+  -n, --namespace NAME  Before COMMAND, the namespace of the daemons. Default: kube-system.
+                        If it has no daemons, it is passed to a COMMAND such as describe.
 
 The other global options of kubectl also work, such as --as and --request-timeout.
 To list them: kubectl options
@@ -70,8 +70,7 @@ def run(invocation: Invocation) -> int:
     For most commands, kubectl replaces this process, so the function does not return. Raises PluginError or
     OSError.
     """
-    words, pod = invocation.words, choose_pod(invocation)
-    command = [*PROGRAM, *invocation.arguments]
+    words, command, pod = invocation.words, [*PROGRAM, *invocation.arguments], choose_pod(invocation)
     if words == ["help"]:
         command = [*PROGRAM, "--help"]
     elif {"-h", "--help"} & {*invocation.arguments}:
@@ -92,12 +91,22 @@ def run(invocation: Invocation) -> int:
         return download(to_stdout, Path(words[-1]), is_backup=words[0] == "backup")
     flags: tuple[str, ...] = ("--stdin",)
     if os.isatty(0) and "-" not in command:
-        # A terminal would alter redirected output, and a pager needs the keyboard.
-        flags = ("--stdin", "--tty") if os.isatty(1) and os.isatty(2) else ()
+        flags = _terminal_flags()
     elif not os.isatty(0) and "-" in command and _reads_large_files(words):
         command = [*DRAIN_STDIN, *command]
     kubectl = invocation.in_pod(pod.name, *command, flags=flags)
     return os.execvp(kubectl[0], kubectl)  # noqa: S606 - kubectl on PATH
+
+
+def _describe(invocation: Invocation) -> int:
+    """Runs `describe`, which users repeat most and which can safely run twice, by the quickest way."""
+    status = run_on_any_pod(invocation, [*PROGRAM, *invocation.arguments], _terminal_flags())
+    return run(invocation) if status is None else status
+
+
+def _terminal_flags() -> tuple[str, ...]:
+    # A terminal would alter redirected output, and a pager needs the keyboard.
+    return ("--stdin", "--tty") if all(map(os.isatty, (0, 1, 2))) else ()
 
 
 def _selects_daemons(invocation: Invocation) -> bool:
@@ -132,7 +141,9 @@ def main() -> int:
         if invocation.words[:2] == ["import", "whereabouts"] and "--all-nodes" in invocation.arguments:
             return import_whereabouts(invocation)
         _reject_misspelling(next(iter(invocation.words), ""))
-        return run(invocation)
+        assign_namespace(invocation)
+        is_describe = invocation.words[:1] == ["describe"] and not invocation.node
+        return _describe(invocation) if is_describe else run(invocation)
     except PluginError as error:
         note(str(error))
         return error.status

@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import subprocess
+import sys
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
 from weaveipam.kubectl.invocation import (
+    COMMANDS_WITH_OPTION,
+    DEFAULT_NAMESPACE,
     EXIT_UNREACHABLE,
     Invocation,
     PluginError,
@@ -80,3 +84,36 @@ def _responds(invocation: Invocation, pod: Pod) -> bool:
             return True
     note(f"cannot run commands on {pod.node}; trying the next node")
     return False
+
+
+def run_on_any_pod(invocation: Invocation, command: Sequence[str], flags: tuple[str, ...]) -> int | None:
+    """
+    Runs a command that changes nothing with a single kubectl, which is much quicker than `choose_pod`.
+
+    Returns its exit status, or None if kubectl has not reached a pod in time.
+    """
+    kubectl = invocation.in_pod("daemonset/weaveipam", *command, flags=flags)
+    with subprocess.Popen(kubectl, stderr=subprocess.PIPE) as process:  # noqa: S603 - no shell is involved
+        try:
+            errors = process.communicate(timeout=PROBE_TIMEOUT_S)[1]
+        except subprocess.TimeoutExpired:
+            process.terminate()
+            return None
+    if process.returncode != 0 and b"command terminated with exit code" not in errors:
+        return None
+    sys.stderr.buffer.write(errors)
+    return process.returncode
+
+
+def assign_namespace(invocation: Invocation) -> None:
+    """Passes `-n NAME` from before the command on to it, unless the daemons are in that namespace."""
+    command = next(iter(invocation.words), "")
+    if invocation.namespace == DEFAULT_NAMESPACE or command not in COMMANDS_WITH_OPTION["--namespace"]:
+        return
+    if any(argument.partition("=")[0] == "--namespace" for argument in invocation.arguments):
+        return
+    if not running_pods(invocation):
+        at = invocation.positions[0] + 1
+        invocation.arguments.insert(at, f"--namespace={invocation.namespace}")
+        invocation.positions = [index + (index >= at) for index in invocation.positions]
+        invocation.namespace = DEFAULT_NAMESPACE

@@ -37,7 +37,7 @@ async def annotate(cluster: ServiceCluster, name: str, notes: Object) -> None:
 async def warnings(cluster: ServiceCluster, **options: float) -> list[ClusterProblem]:
     """Returns the warnings of `check` about Services."""
     async with Client(replace(cluster.client.access, namespace="kube-system")) as client:
-        return list((await read_problems(client, **options)).warnings)
+        return list((await read_problems(client, only=None, **options)).warnings)
 
 
 async def test_a_gateway_takes_over_an_address(any_kubeconfig: Path, daemon: Daemon) -> None:

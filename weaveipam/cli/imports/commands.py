@@ -17,6 +17,7 @@ from weaveipam.cli.imports.addresses import ImportOptions, claim_all, show
 from weaveipam.cli.imports.cluster_import import finish_import, import_cluster
 from weaveipam.cli.imports.own_allocations import import_allocations, is_json
 from weaveipam.cli.imports.service_pools import create_pools, print_templates
+from weaveipam.cli.imports.workbooks import is_workbook, read_workbook
 from weaveipam.cli.output import StepCounter, with_progress
 from weaveipam.client import api
 from weaveipam.core.protocol.wording import listed
@@ -156,7 +157,7 @@ def from_weave(*, file: IO[bytes], cni_network: str, ifname: str, **options: Unp
 @_max_size(default=LIST_MIB_DEFAULT)
 def from_addresses(*, file: IO[bytes], max_size: int, **options: Unpack[_Options]) -> None:
     """
-    Import a list of addresses from a text, CSV or JSON file.
+    Import a list of addresses from a text, CSV or JSON file, or an Excel or OpenDocument workbook.
 
     Each line contains an address and, optionally, its key. The default key is `imported/` followed by the
     address. A CIDR without host bits, such as 10.32.0.48/28, is imported as one block. In a CSV file, a
@@ -169,7 +170,8 @@ def from_addresses(*, file: IO[bytes], max_size: int, **options: Unpack[_Options
     if is_json(content):
         import_allocations(content, file.name, import_options)
     else:
-        findings = read_list(content, file.name, StepCounter("lines read").step)
+        read = read_workbook if is_workbook(content) else read_list
+        findings = read(content, file.name, StepCounter("lines read").step)
         _warn_of_doubtful_rows(findings)
         _claim(findings, import_options)
 

@@ -202,8 +202,6 @@ class ClusterProblem(Problem):
 
     nodes: list[str]
     """The affected nodes."""
-    services: list[str]
-    """The Services that are pending or unannounced because of it, as `NAMESPACE/NAME`."""
 
 
 class Probe(TypedDict):

@@ -1,6 +1,6 @@
 """The response types for routes and Service announcements."""
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 from weaveipam.client.responses.common import (
     Family,
@@ -129,6 +129,8 @@ class Announcement(TypedDict):
     """Why the node was elected, or why no node announces the address and what to do."""
     announced: bool
     """Whether any node announces the address."""
+    is_unknown: NotRequired[bool]
+    """Whether only nodes without a running daemon may advertise a `bgp` address. It counts as `announced`."""
     reason: str
     """
     `NoEndpoints`, `AddressInUse`, `NoNode`, `NoFitNode` or `NotHeld`, or empty if the address is served.

@@ -91,6 +91,14 @@ class Problem(TypedDict):
     """Explanations, and the steps that fix the problem. Commands can be in backticks."""
     causes: list[FindingReference]
     """The findings that would explain this one. It is omitted while one of them is reported."""
+    pools: list[str]
+    """The pools that it concerns, besides its `subject`."""
+    services: list[str]
+    """The Services that it concerns, as `NAMESPACE/NAME`."""
+    pods: list[str]
+    """The pods that it concerns, as `NAMESPACE/NAME`."""
+    addresses: list[str]
+    """The addresses that it concerns, besides its `subject`."""
     detail: str
     """A human-readable description of the problem and its fix."""
 

@@ -16,7 +16,6 @@ This module performs no I/O.
 from __future__ import annotations
 
 import hashlib
-import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
@@ -25,6 +24,7 @@ from cni.nad import WHEREABOUTS
 from ring.address import Range, format_address
 from weaveipam.config.gateways import NO_GATEWAY
 from weaveipam.config.pool_definition import PoolDefinition
+from weaveipam.config.pool_origin import pool_name_of_nad
 from weaveipam.controller.address_set import AddressSet, address_set, texts_of, union_of
 from weaveipam.controller.pools.derived import is_derived, may_shrink
 from weaveipam.controller.pools.spec import addresses_in, network_of_pool, ranges_of
@@ -40,8 +40,6 @@ from weaveipam.kube.pod_addresses import PodAddress
 OTHER_VLAN = "If this is another VLAN, give it an address space of its own with ipam.network"
 NOT_IMPORTED = "NotImported"
 """The event reason for a whereabouts NAD that is not imported yet. Such events are never recorded."""
-_NAME_CHARACTERS_MAX = 55
-"""The maximum length of a pool name before a hash is appended, so that it stays within 63 characters."""
 
 
 class NadPlan(NamedTuple):
@@ -142,7 +140,7 @@ class Planner:
         if nad.ipam.type == WHEREABOUTS and (imported := self._imported_pools(nad)):
             return imported[0]  # a rollback to whereabouts disables only that pool
         network = self._layout.network_of(nad)
-        stem = re.sub(r"[^a-z0-9]+$", "", f"nad.{nad.namespace}.{nad.name}"[:_NAME_CHARACTERS_MAX])
+        stem = pool_name_of_nad(nad.namespace, nad.name)
         name = stem
         while (table := self._layout.pools.get(name)) is not None:
             if is_derived(table) and network_of_pool(table) == network:

@@ -40,7 +40,7 @@ from weaveipam.integrations.address_manager import AddressRequest
 from weaveipam.kube.events import Event
 from weaveipam.kube.informer import Key
 from weaveipam.kube.objects import Condition
-from weaveipam.kube.service_status import exhausted_message
+from weaveipam.kube.service_messages import exhausted_message
 from weaveipam.kube.workqueue import Topic
 
 DRAINING = "AddressDraining"

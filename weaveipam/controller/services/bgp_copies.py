@@ -11,7 +11,6 @@ import copy
 from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 
-from weaveipam.client.documents import is_unknown
 from weaveipam.client.responses import Announcement, Member
 from weaveipam.controller.manager import Controller
 from weaveipam.controller.services.service import NOT_ANNOUNCED
@@ -55,7 +54,7 @@ class UnattendedCopies:
 
     def resolve(self, entry: Announcement) -> Announcement:
         """Returns an announcement that the daemon calls unknown as an outage, if no copy serves it."""
-        if not is_unknown(entry["why"]) or self._remaining is None or entry["address"] in self._remaining:
+        if not entry.get("is_unknown") or self._remaining is None or entry["address"] in self._remaining:
             return entry
         return {**entry, "announced": False, "reason": "NoNode", "why": _NOT_IN_COPY}
 

@@ -32,7 +32,8 @@ from weaveipam.core.protocol.wording import did_you_mean
 from weaveipam.kube.client import Object
 from weaveipam.kube.events import Event
 from weaveipam.kube.informer import Key, key_of
-from weaveipam.kube.service_status import NO_POOL_SERVES, Announcers
+from weaveipam.kube.service_messages import CREATE_POOL, NO_POOL_SERVES
+from weaveipam.kube.service_status import Announcers
 from weaveipam.kube.workqueue import Topic
 
 DEFAULT_GROUP = "default"
@@ -174,7 +175,7 @@ class Catalog:
             raise WaitError(
                 "NoPool",
                 f"{NO_POOL_SERVES}, and there is no group "
-                f"default{self._why_invalid(DEFAULT_GROUP)}. Create a WeavePool with `services: layer2`, or "
+                f"default{self._why_invalid(DEFAULT_GROUP)}. {CREATE_POOL}, or "
                 f"specify a pool in the annotation {POOLS}. To see what a new pool waits for: kubectl get "
                 "weavepools -o wide",
                 topics.namespace(service.key[0]),

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
+from datetime import UTC, datetime
 from functools import partial
 
 from weaveipam.client.errors import DaemonError
@@ -26,6 +27,8 @@ from weaveipam.controller.services.reconciler import ServiceReconciler
 from weaveipam.controller.services.release_store import ReleaseStore
 from weaveipam.controller.services.service import Service
 from weaveipam.controller.services.settings import ServiceSettings, read_settings
+from weaveipam.controller.services.tenures import Tenures
+from weaveipam.controller.shared_kinds import ALL_NODES
 from weaveipam.kube.client import Object
 from weaveipam.kube.informer import Key
 from weaveipam.kube.objects import why_not_ready
@@ -60,6 +63,7 @@ async def _setup(controller: Controller, settings: ServiceSettings) -> None:
         entries = [*map(copies.resolve, response["addresses"])]
         outages.note(entries if response["known"] else None, manager.clock.now())
         await members.read_if_due()
+        tenures.note(response, f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}")
 
     async def poll_announcements() -> None:
         try:
@@ -72,9 +76,10 @@ async def _setup(controller: Controller, settings: ServiceSettings) -> None:
     allocator = ServiceAllocator(controller, queue)
     inventory = Inventory(controller, settings, queue, allocator)
     copies = UnattendedCopies(controller, inventory.services)
-    members = MemberPoll(manager, (inventory.note_members, allocator.note_members, copies.note_members))
+    tenures = Tenures(queue.add, controller.informer(ALL_NODES, optional=True).objects)
+    members = MemberPoll(manager, [it.note_members for it in (inventory, allocator, copies, tenures)])
     outages = Outages(queue.add)
-    reconciler = ServiceReconciler(manager, settings, inventory, allocator, outages, queue.add)
+    reconciler = ServiceReconciler(manager, settings, inventory, allocator, outages, tenures, queue.add)
     delete_orphaned_copies(controller)
     releases = ReleaseStore(controller, allocator.table.releases)
     await controller.synced()

@@ -31,6 +31,7 @@ from weaveipam.kube.events import Event
 from weaveipam.kube.objects import Condition, condition_of, difference, with_conditions
 from weaveipam.kube.service_status import (
     ANNOTATION,
+    ANNOUNCED_BY,
     ANNOUNCERS,
     ASSIGNED,
     CONTESTED,
@@ -48,7 +49,7 @@ from weaveipam.kube.service_status import (
 CONDITION = ASSIGNED
 _CONDITIONS = (
     *(CONDITION, RECORD, REQUEST_RECORD, ANNOUNCERS, MANAGED_RECORD),
-    *(CONTESTED, NOT_ANNOUNCED, DEGRADED),
+    *(CONTESTED, NOT_ANNOUNCED, DEGRADED, ANNOUNCED_BY),
 )
 BRAND = "PureLB"
 """The value of `ALLOCATED_BY`. PureLB recognizes no other value, and users must be able to switch back."""

@@ -33,6 +33,7 @@ from weaveipam.controller.services.outages import Outages
 from weaveipam.controller.services.repair_budget import RepairBudget
 from weaveipam.controller.services.service import Service, parse_ips, reduce_service
 from weaveipam.controller.services.settings import ServiceSettings
+from weaveipam.controller.services.tenures import Tenures
 from weaveipam.kube.client import NotFoundError, Object
 from weaveipam.kube.events import REPEAT_S, Event
 from weaveipam.kube.informer import Key, key_of
@@ -65,6 +66,7 @@ class ServiceReconciler:
         inventory: Inventory,
         allocator: ServiceAllocator,
         outages: Outages,
+        tenures: Tenures,
         enqueue: Callable[[Key], None],
     ) -> None:
         self._enqueue = enqueue
@@ -73,7 +75,7 @@ class ServiceReconciler:
         self._inventory = inventory
         self._services, self._externals = inventory.services, inventory.externals
         self._allocator, self._table = allocator, allocator.table
-        self._outages = outages
+        self._outages, self._tenures = outages, tenures
         self._repairs = RepairBudget()
         self._restored_at: dict[Key, float] = {}
         """When each restored Service began to wait for the pool of its previous address."""
@@ -259,6 +261,7 @@ class ServiceReconciler:
             return Result(0, wait_for=None)  # requeue: the next addresses may be free
         service, plan = planned
         self._outages.add_to_plan(service, plan)
+        self._tenures.add_to_plan(service, plan)
         is_degraded = shortfalls.add_to_plan(service, plan, self._inventory.state)
 
         # If another controller keeps overwriting the status, back off instead of fighting it in a hot loop.

@@ -1,8 +1,8 @@
 """
 Explains where a Service gets less than its manifest asks for, although it does not wait for an address.
 
-A *shortfall* leaves an address unreachable, so it becomes the `Degraded` condition, which `check` reports.
-The other warnings are only events. This module performs no I/O.
+A *shortfall* can leave clients without the address that they expect, so it becomes the `Degraded` condition,
+which `check` reports. The other warnings are only events. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _WRITTEN = {ALLOCATED_FOR, ANNOTATION, FENCE, MANAGED}
 def add_to_plan(service: Service, plan: ServicePlan, state: ClusterState) -> bool:
     """Adds the warnings and the condition to a Service's plan. Returns whether it has a shortfall."""
     unassigned = list(_unassigned_static_ips(service, plan))
-    shortfalls = [*unassigned, *_reserved_addresses(service, plan, state)]
+    shortfalls = [*unassigned, *_reserved_addresses(service, plan, state), *_unknown_annotations(service)]
     shortfalls += unannounced_external_ips(service, plan, state)
     if shortfalls:
         message = ". ".join(event.message for event in shortfalls)[:MESSAGE_MAX]
@@ -96,6 +96,10 @@ def _ignored_annotations(service: Service) -> Iterator[Event]:
     for key, advice in IGNORED.items():
         if service.annotations.get(key, "").strip().lower() not in {"", "false"}:
             yield Event(_IGNORED, f"weaveipam ignores the annotation {key}. {advice}")
+
+
+def _unknown_annotations(service: Service) -> Iterator[Event]:
+    """Yields a warning for each misspelt annotation, which may have been meant to request an address."""
     for key in sorted(service.annotations):
         prefix, _, name = key.partition("/")
         if prefix == "weaveipam.io" and key not in _WRITTEN and name not in _READ:

@@ -19,6 +19,7 @@ from weaveipam.controller.free_list import AddressRange, FreeList, Span
 from weaveipam.core.protocol.kept_out import kept_out
 from weaveipam.core.protocol.values import Pool
 from weaveipam.kube.client import Object
+from weaveipam.kube.service_messages import source_name
 from weaveipam.kube.service_status import Announced, Announcers, Mode
 
 KINDS = ("local", "remote", "external", "netbox")
@@ -160,7 +161,7 @@ class AddressSource:
     """The addresses that will be removed from the pool as soon as all of them are free."""
 
     def __str__(self) -> str:
-        return f"{self.kind} {self.name}"
+        return source_name(self.kind, self.name)
 
     def subrange_of(self, ip: AddressRange) -> Subrange | None:
         """Returns the first range that contains an address, or None."""

@@ -510,7 +510,10 @@ class Formation:
             endpoints = ", ".join(map(str, self.endpoints())) or "nobody: give --join"
             return f"waiting for a member of a cluster to respond; contacting {endpoints}"
         if self._me.name not in init.seeds:
-            return f"waiting for the seeds {','.join(init.seeds)} to form a cluster"
+            return (
+                f"waiting for the seeds {','.join(init.seeds)} to form a cluster; if this daemon should be "
+                f"one of them, list it by its name, {self._me.name}"
+            )
         return self._seeds.why(self._other_join_endpoints)
 
     def answered(self) -> tuple[UnformedPeer, ...]:

@@ -69,6 +69,9 @@ from weaveipam.core.transfer.conflicts import all_conflicts, conflict_problems
 CONFLICTS_MAX = 100
 """The most address conflicts that a status describes. `GetConflicts` returns all of them."""
 
+STATE_S = 5.0
+"""Seconds after which a new member suspects that a firewall keeps the cluster's state from arriving."""
+
 
 class Queries:
     """
@@ -507,12 +510,20 @@ class Queries:
             departure = self._leave_progress(now)
             return departure.state, departure.why
         if self._startup.newcomer:
-            return "syncing", "waiting for a member to send the cluster's state"
+            return "syncing", self._why_no_state(now)
         if not self._decisions.admitted and self._manager.serving:
             return "syncing", self._decisions.admission.why(self._decisions.acceptor.state, self.advice)
         if not self._manager.serving:
             return "syncing", self._why_not_serving(now)
         return "ready", ""
+
+    def _why_no_state(self, now: float) -> str:
+        """Explains the wait of a new member, whose state arrives on an incoming TCP connection."""
+        why = "waiting for a member to send the cluster's state"
+        if now < self._startup.began_at + STATE_S:
+            return why
+        port = self._gossip.members.me.endpoint.port
+        return f"{why}; if this persists, allow incoming TCP and UDP port {port} in this host's firewall"
 
     def _why_not_serving(self, now: float) -> str:
         """Explains why a restarted daemon is not serving yet, and when it will start at the latest."""

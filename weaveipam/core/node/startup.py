@@ -94,6 +94,8 @@ class Startup:
         self._synced_at = math.inf
         """When the first complete reply to a `Sync` arrived, or `math.inf` if none has."""
         self._audit_at = 0.0
+        self.began_at = math.inf
+        """When this node joined or formed its cluster."""
 
     @property
     def newcomer(self) -> bool:
@@ -102,6 +104,7 @@ class Startup:
 
     def begin(self, now: float) -> None:
         """Schedules the first `Sync`. Call it when this node has joined or formed a cluster."""
+        self.began_at = now
         self._sync.at = now + self._settings.inquiry_s
 
     def resume_membership(self, now: float, *, others: bool) -> None:

@@ -42,6 +42,8 @@ DETAIL_CHARACTERS_MAX = 1000
 """The maximum length of a symptom's detail text."""
 FINDINGS_MAX = 5
 """The most findings of one kind that are listed individually. They must fit into packets, and be readable."""
+CONCERNED_MAX = 200
+"""The most names in each field of a finding that another process reports."""
 
 _SENTENCE = re.compile(r"(?=\S)(?:`[^`]*`|.)+?(?:(?<=[^.][.?])(?=\s)|$)", re.MULTILINE)
 """Matches a sentence, which ends at a line break, or at `.` or `?` before a space and outside backticks."""
@@ -59,7 +61,7 @@ class Problem:
     """
     A finding that needs attention. Every process creates its findings as `Problem(kind, detail)`.
 
-    Two subclasses add optional fields: `ClusterProblem` lists the affected nodes and Services, and
+    Two subclasses add optional fields: `ClusterProblem` lists the affected nodes, and
     `LoggedProblem` controls the log line of `weaveipam routes`.
     """
 
@@ -77,6 +79,13 @@ class Problem:
 
     Set it with `with_advice` if `detail` quotes a user's text, which must not be presented as advice.
     """
+    pools: tuple[str, ...] = ()
+    """The pools that the finding concerns, besides its `subject`. Views select findings by these fields."""
+    services: tuple[str, ...] = ()
+    """The Services that it concerns, each as `NAMESPACE/NAME`."""
+    pods: tuple[str, ...] = ()
+    """The pods that it concerns, each as `NAMESPACE/NAME`."""
+    addresses: tuple[str, ...] = ()
 
     def with_advice(self, advice: str) -> Self:
         """

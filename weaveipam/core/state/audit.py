@@ -9,12 +9,13 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Collection, Sequence
+from dataclasses import replace
 from itertools import chain
 
 from ring.address import Range, format_range, meeting, subtract, union
 from ring.invariants import violations
 from ring.ring import Peer
-from weaveipam.core.protocol.findings import CNI_NOT_FIRST, Problem, Reference
+from weaveipam.core.protocol.findings import CNI_NOT_FIRST, CONCERNED_MAX, Problem, Reference
 from weaveipam.core.protocol.holds import held_in
 from weaveipam.core.protocol.name_pools import size_without_names
 from weaveipam.core.protocol.requests.pools import PoolPage
@@ -66,7 +67,7 @@ def pod_problems(local: LocalState) -> list[Problem]:
         )
         if network != DEFAULT_NETWORK:
             detail += f" --network {network}"
-        problems.append(Problem("pod-gone", detail))
+        problems.append(Problem("pod-gone", detail, addresses=tuple(orphans[:CONCERNED_MAX])))
     if local.vanished.unallocated:
         pods = [
             f"{pod} ({address}{', also of ' if holder else ''}{holder})"
@@ -76,8 +77,10 @@ def pod_problems(local: LocalState) -> list[Problem]:
             f"these pods use addresses that are not allocated to them: {listed(pods)}. Other pods can get "
             f"the same addresses, which makes duplicate IPs. {_advise_on_unallocated(local)}"
         )
-        problems.append(Problem("pod-unallocated", detail))
-        duplicate = Problem("duplicate-ip", detail, causes=(Reference("pod-unallocated"),))
+        names, addresses, _ = zip(*local.vanished.unallocated[:CONCERNED_MAX], strict=True)
+        unallocated = Problem("pod-unallocated", detail, pods=names, addresses=addresses)
+        problems.append(unallocated)
+        duplicate = replace(unallocated, kind="duplicate-ip", causes=(Reference(unallocated.kind),))
         problems += (duplicate for pod in local.vanished.unallocated if pod.holder)
     return problems
 

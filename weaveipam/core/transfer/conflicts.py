@@ -12,7 +12,7 @@ from __future__ import annotations
 from itertools import groupby
 
 from ring.address import format_range
-from weaveipam.core.protocol.findings import Problem
+from weaveipam.core.protocol.findings import CONCERNED_MAX, Problem
 from weaveipam.core.protocol.keys import SHARED, is_shared
 from weaveipam.core.protocol.name_pools import describe_address_range
 from weaveipam.core.protocol.requests.conflicts import (
@@ -75,7 +75,8 @@ def conflict_problems(report: Conflicts) -> list[Problem]:
         sentence = (
             f"{count} addresses in use here belong to {owner}, which {reserved} for their users: {ranges}"
         )
-        problems.append(Problem("foreign" if adopted else "foreign-unadopted", sentence))
+        addresses = tuple(format_range(it.ring.family, it.range) for it in conflicts[:CONCERNED_MAX])
+        problems.append(Problem("foreign" if adopted else "foreign-unadopted", sentence, addresses=addresses))
     return problems
 
 

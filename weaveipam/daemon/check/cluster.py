@@ -20,6 +20,10 @@ class ClusterChecks:
         """Returns the findings within seconds. With `cached`, a recent result is sufficient."""
         return ()
 
+    async def scan_for(self, _services: Collection[str], /) -> Sequence[ClusterProblem]:
+        """Returns the current findings, except those about other Services than the given ones."""
+        return ()
+
     def scan_for_metrics(self) -> Sequence[ClusterProblem] | None:
         """Returns the findings of an earlier scan, or None if this daemon does not export them."""
         return None

@@ -87,9 +87,20 @@ class Findings:
         )
         return replace(network, findings=self.unacknowledged((*network.findings, *others)))
 
-    async def scan(self, *, cached: bool = False) -> Sequence[ClusterProblem]:
-        """Returns the findings about Kubernetes. With `cached`, a recent result is sufficient."""
-        problems = self.unacknowledged(await self.cluster.scan(cached=cached))
+    async def scan(
+        self, *, cached: bool = False, only_services: Collection[str] | None = None
+    ) -> Sequence[ClusterProblem]:
+        """
+        Returns the findings about Kubernetes.
+
+        Args:
+            cached: Whether a recent result is sufficient.
+            only_services: Makes a new scan that reads only these Services, and so is quick.
+        """
+        if only_services is None:
+            problems = self.unacknowledged(await self.cluster.scan(cached=cached))
+        else:
+            problems = self.unacknowledged(await self.cluster.scan_for(only_services))
         return without_symptoms(problems, problems)
 
     async def check(self, ask: Ask) -> Response:

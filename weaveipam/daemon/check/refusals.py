@@ -69,6 +69,8 @@ class Rejection(NamedTuple):
     message: str
     findings: tuple[Reference, ...] = ()
     """The findings that would explain the rejection, in addition to those that follow from its reason."""
+    pools: tuple[str, ...] = ()
+    """The pools that the client has specified."""
 
 
 class _Client(NamedTuple):
@@ -139,9 +141,8 @@ class RefusalTracker:
         if request.network != DEFAULT_NETWORK:
             target += f" of network {request.network}"
         if isinstance(response, Refusal):
-            self.note_rejection(
-                Rejection(client, target, response.reason.value, response.detail, response.findings)
-            )
+            why = response.reason.value, response.detail, response.findings
+            self.note_rejection(Rejection(client, target, *why, pools_in(request.wants)))
         else:
             self.note_success(client, target)
 
@@ -194,13 +195,17 @@ class RefusalTracker:
         return [clients for clients in waiting if clients and _is_persistent(clients, now)]
 
 
+def pools_in(wants: Sequence[Want]) -> tuple[str, ...]:
+    """Returns the pools that a request specifies by name."""
+    return tuple(dict.fromkeys(pool for want in wants for pool in want.pools))
+
+
 def describe_target(wants: Sequence[Want]) -> str:
     """Describes the ranges or pools that a request specifies. Returns "" if the daemon may choose."""
     ranges = [format_range(want.family, part) for want in wants if want.family for part in want.within]
     if ranges:
         return listed(ranges)
-    pools = list(dict.fromkeys(pool for want in wants for pool in want.pools))
-    if pools:
+    if pools := pools_in(wants):
         return f"{'pools' if pools[1:] else 'pool'} {listed(pools)}"
     return next((f"the pools with {want.selector}" for want in wants if want.selector), "")
 
@@ -234,4 +239,5 @@ def _describe(clients: Sequence[_Client]) -> Problem:
         f"{client}: {one_line(example.message, _MESSAGE_CHARACTERS_MAX)}."
     )
     causes = (*example.findings[:FINDINGS_MAX], *_CAUSES.get(example.reason, ()))
-    return Problem(REQUESTS_REFUSED, detail, f"{target} ({example.reason})", causes, advice="")
+    subject = f"{target} ({example.reason})"
+    return Problem(REQUESTS_REFUSED, detail, subject, causes, advice="", pools=example.pools[:FINDINGS_MAX])

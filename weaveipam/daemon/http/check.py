@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from itertools import chain, repeat
 
 from aiohttp import web
@@ -45,6 +46,8 @@ async def _report_unserved(request: web.Request, _query: Fields) -> web.Response
     fields = schema.CONTROLLER_REPORT.fields(parse_body(await request.read()))
     subjects = chain(fields["subjects"], repeat(""))
     problems = [Problem(OBJECT_UNSERVED, detail, next(subjects), advice="") for detail in fields["problems"]]
+    for index, concerned in enumerate(fields["concerned"][: len(problems)]):
+        problems[index] = replace(problems[index], pools=concerned["pools"], services=concerned["services"])
     reservations = zip(fields["reservations"], fields["reservation_problems"], strict=False)
     problems += [Problem(RESERVED_ADDRESS_IN_USE, detail, name) for name, detail in reservations]
     request.app[FINDINGS].controller.replace(problems, CONTROLLER_TTL_S, fields["objects"])

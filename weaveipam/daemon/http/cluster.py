@@ -184,13 +184,13 @@ class _Handlers:
     async def check(self, request: web.Request, params: Fields) -> web.Response:
         """Responds with each member's state and problems, after a new inspection unless `cached` is set."""
         inspection = Inspection() if params["cached"] else new_inspection(Depth.HOST)
-        return as_json(await check_cluster(sources_of(request, self.ask), inspection, params["wait"]))
+        checked = await check_cluster(sources_of(request, self.ask), inspection, params["wait"])
+        return as_json(checked.document)
 
     async def probe(self, request: web.Request, params: Fields) -> web.Response:
         """Responds like `check`, after each member has probed several other members of its own choice."""
-        return as_json(
-            await check_cluster(sources_of(request, self.ask), new_inspection(Depth.PACKETS), params["wait"])
-        )
+        sources, inspection = sources_of(request, self.ask), new_inspection(Depth.PACKETS)
+        return as_json((await check_cluster(sources, inspection, params["wait"])).document)
 
     async def audit(self, request: web.Request, params: Fields) -> web.Response:
         """Compares the allocations of all members with the addresses that Kubernetes reports."""
@@ -231,6 +231,8 @@ async def _add_services(holders: Holders, query: GetHistory, entries: list[respo
                 entries.insert(0, {"allocation": allocation, "until": None, "ended": None})
                 current.append(allocation)
     await holders.add_services(current)
+    for allocation in current:
+        allocation.pop("announced_by", None)  # the history does not record which node announced it when
 
 
 def _history_document(

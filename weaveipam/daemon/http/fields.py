@@ -243,6 +243,18 @@ def nested(description: str, body: Body) -> Field:
     return Field(description, {"$ref": body}, lambda fields, key: fields.table(key, body.form))
 
 
+def nested_list(description: str, body: Body, count_max: int) -> Field:
+    """Returns a field for a list of nested objects, each read as `Fields`."""
+
+    def read(fields: Fields, key: str) -> list[Fields]:
+        items = fields.values[key]
+        if not isinstance(items, list) or len(items) > count_max:
+            fields.reject(key, f"expected a list of at most {count_max} objects")
+        return [Fields({key: item}, {key: nested("", body)})[key] for item in items]
+
+    return Field(description, {"type": "array", "items": {"$ref": body}, "maxItems": count_max}, read, ())
+
+
 def flag(description: str) -> Field:
     """Returns a URL parameter that is `true` or `false`, and defaults to false."""
 

@@ -13,7 +13,7 @@ from typing import Any
 from ring.address import Family, Range, format_address, parse_address, parse_range
 from weaveipam.config.pool_settings import NAME, name_problem
 from weaveipam.core.protocol.durable_default import is_durable_by_default
-from weaveipam.core.protocol.findings import DETAIL_CHARACTERS_MAX, FINDINGS_MAX
+from weaveipam.core.protocol.findings import CONCERNED_MAX, DETAIL_CHARACTERS_MAX, FINDINGS_MAX
 from weaveipam.core.protocol.requests.allocation import (
     Allocate,
     GetAllocations,
@@ -41,6 +41,7 @@ from weaveipam.daemon.http.fields import (
     line_schema,
     names,
     nested,
+    nested_list,
     number,
     parsed,
     parsed_list,
@@ -254,11 +255,19 @@ NETBOX_REPORT = Body(
         "ttl": number("Seconds until the report expires.", 1, 3600).required(),
     },
 )
+_CONCERNED = Body(
+    "Concerned",
+    {
+        "pools": names("The pools that a finding concerns.", DETAIL_CHARACTERS_MAX, CONCERNED_MAX),
+        "services": names("Its Services, as `NAMESPACE/NAME`.", DETAIL_CHARACTERS_MAX, CONCERNED_MAX),
+    },
+)
 CONTROLLER_REPORT = Body(
     "ControllerReport",
     {
         "problems": names("The text of each finding.", DETAIL_CHARACTERS_MAX, FINDINGS_MAX + 1).required(),
         "subjects": names("The object that each finding is about.", DETAIL_CHARACTERS_MAX, FINDINGS_MAX),
+        "concerned": nested_list("What each finding concerns.", _CONCERNED, FINDINGS_MAX + 1),
         "objects": number("The number of objects that the controller cannot serve.", 0, 2**31 - 1).required(),
         "reservations": names(
             "WeaveReservations with addresses in use.", DETAIL_CHARACTERS_MAX, FINDINGS_MAX

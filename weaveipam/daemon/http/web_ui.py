@@ -11,6 +11,7 @@ import functools
 import hashlib
 import hmac
 import html
+import re
 import secrets
 from importlib.resources import files
 
@@ -95,7 +96,8 @@ class Login:
     def form(self, sentence: str = "") -> web.Response:
         """Returns the sign-in form, with `sentence` as an optional error message."""
         text = _read("sign-in.html").decode()
-        text = text.replace("{hint}", html.escape(self._hint)).replace("{sentence}", html.escape(sentence))
+        for place, plain in (("{hint}", self._hint), ("{sentence}", sentence)):
+            text = text.replace(place, re.sub("`([^`]+)`", r"<code>\1</code>", html.escape(plain)))
         return _response("html", text.encode(), status=401)
 
     async def sign_in(self, request: web.Request) -> web.StreamResponse:
@@ -125,7 +127,13 @@ class Login:
 
 def routes(login: Login) -> list[web.RouteDef]:
     """Returns the routes for the web UI, its static files, and the sign-in form."""
-    return [web.get("/", _index), web.get("/ui/{name}", _file), web.post(_SIGN_IN, login.sign_in)]
+    pages = [web.get("/", _index), web.get("/ui/{name}", _file)]
+    return [*pages, web.post(_SIGN_IN, login.sign_in), web.get(_SIGN_IN, _to_index)]
+
+
+async def _to_index(_request: web.Request) -> web.Response:
+    """Redirects a browser that opens the form's target, which its address bar shows after a wrong token."""
+    return web.Response(status=303, headers={**HEADERS, "Location": "./"})
 
 
 async def _index(_request: web.Request) -> web.Response:

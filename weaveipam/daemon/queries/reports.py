@@ -3,13 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
+from typing import NamedTuple
 
 from ring.address import Family
 from ring.ring import Peer
 from weaveipam.client import responses
-from weaveipam.client.cluster_problems import ClusterProblem, combine, problem_document, restart_suspects
+from weaveipam.client.cluster_problems import (
+    ClusterProblem,
+    Wait,
+    combine,
+    problem_document,
+    restart_suspects,
+)
 from weaveipam.core.protocol.findings import POOL_FULL
 from weaveipam.core.protocol.requests import Ask, Refusal
 from weaveipam.core.protocol.requests.allocation import GetAllocations
@@ -26,7 +33,7 @@ from weaveipam.core.protocol.requests.status import (
     GetStatus,
     Status,
 )
-from weaveipam.daemon.check import held_for_vms
+from weaveipam.daemon.check import held_for_vms, idle_names
 from weaveipam.daemon.check.network import inspect_members
 from weaveipam.daemon.documents import (
     identity,
@@ -39,19 +46,34 @@ from weaveipam.daemon.queries.service_usage import read_service_usage
 from weaveipam.daemon.queries.sources import Sources
 
 
+class Checked(NamedTuple):
+    """The result of `check_cluster`."""
+
+    document: responses.ClusterCheck
+    problems: Sequence[ClusterProblem]
+    """The `problems` of the document."""
+    waits: Sequence[Wait]
+    """Why Services have no address, even if another problem explains that."""
+
+
 async def check_cluster(
-    sources: Sources, inspection: Inspection, wait_s: float, *, rescans: bool = False
-) -> responses.ClusterCheck:
+    sources: Sources,
+    inspection: Inspection,
+    wait_s: float,
+    *,
+    rescans: bool = False,
+    only_services: Collection[str] | None = None,
+) -> Checked:
     """
     Returns the state and the problems of all members. Raises NodeRefusalError.
 
-    Without a new inspection, a recent scan of Kubernetes is sufficient unless `rescans` is set.
+    Without a new inspection, a recent scan of Kubernetes is sufficient unless `rescans` is set. With
+    `only_services`, the problems of other Services may be missing.
     """
-    ask = sources.ask
-    query = GetReport(check=True, inspection=inspection)
+    ask, is_cached = sources.ask, inspection.depth is Depth.LAST and not rescans
     replies, findings = await asyncio.gather(
-        inspect_members(ask, AskMembers(query, wait_s=wait_s)),
-        sources.findings.scan(cached=inspection.depth is Depth.LAST and not rescans),
+        inspect_members(ask, AskMembers(GetReport(check=True, inspection=inspection), wait_s=wait_s)),
+        sources.findings.scan(cached=is_cached, only_services=only_services),
     )
     if isinstance(replies, Refusal):
         raise NodeRefusalError(replies)
@@ -75,16 +97,21 @@ async def check_cluster(
     origins = await sources.find_origins([it.pool for it in listed.pools])
     remedies = {name: origin.how_to_grow for name, origin in origins.items()}
     problems = combine(document, me.name, full, managed, remedies)
-    explained = await asyncio.gather(*(_name_virtual_machines(ask, problem) for problem in problems))
-    return {**document, "problems": [problem.document() for problem in explained]}
+    explained = await asyncio.gather(*(_name_holders(ask, problem) for problem in problems))
+    document["problems"] = [problem.document() for problem in explained]
+    return Checked(document, explained, [wait for finding in findings for wait in finding.waits])
 
 
-async def _name_virtual_machines(ask: Ask, problem: ClusterProblem) -> ClusterProblem:
-    """Adds the virtual machines that hold a full pool's addresses. Returns other problems unchanged."""
+async def _name_holders(ask: Ask, problem: ClusterProblem) -> ClusterProblem:
+    """Adds the idle names and the virtual machines that keep a pool full. Other problems are unchanged."""
     if problem.kind != POOL_FULL:
         return problem
-    held = await held_for_vms.describe_held(ask, [GetAllocations(pool=problem.subject)])
-    return replace(problem, detail=f"{problem.detail} {held}. {held_for_vms.ADVICE}.") if held else problem
+    summary, advice = problem.summary, problem.advice
+    if idle := await idle_names.describe_idle(ask, problem.subject):
+        summary, advice = f"{summary} {idle}.", f"{idle_names.ADVICE}. Otherwise, grow the pool. {advice}"
+    if held := await held_for_vms.describe_held(ask, [GetAllocations(pool=problem.subject)]):
+        advice = f"{advice} {held}. {held_for_vms.ADVICE}."
+    return replace(problem, detail=summary).with_advice(advice or "")
 
 
 async def read_usage(

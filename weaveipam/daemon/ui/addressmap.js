@@ -147,15 +147,16 @@ export class AddressMap {
       owner = part?.owner;
     if (!part) return `${formatRange(range)}\nnot in this pool`;
     const lines = [formatRange(grid.single ? range : part)],
-      silent = data.isSilent(owner);
+      silent = data.isSilent(owner) || data.isUnlisted(owner);
     const used = grid.single && data.used.get(range.start);
     if (used)
       lines.push(used.name, used.key === used.name ? "" : `key ${used.key}`, `on ${used.node}`, lasted(used));
     else if (!owner) lines.push("no owner yet");
     else if (grid.single) {
-      const never = data.isNever(range.start);
-      lines.push(never ? "reserved" : data.loaded ? "not in use" : "", `owner ${owner}`);
-    } else {
+      const state = silent ? "unknown: it may be in use" : data.loaded && "not in use";
+      lines.push(data.isNever(range.start) ? "reserved" : state, `owner ${owner}`);
+    } else if (silent) lines.push(`owner ${owner}`, "usage unknown");
+    else {
       const {used: busy, owned} = data.countOf(owner);
       lines.push(`owner ${owner}`, `uses ${count(busy)} of its ${noun(owned, "address", "addresses")}`);
     }

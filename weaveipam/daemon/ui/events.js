@@ -2,7 +2,7 @@
 
 import {Rows, el, get} from "./dom.js";
 import {several} from "./story.js";
-import {clock, names, noun} from "./words.js";
+import {clock, isToday, moment, names, noun} from "./words.js";
 
 const TOGETHER_MS = 5000;
 const NAMED_MAX = 3; // further members of one event; more are only counted
@@ -94,7 +94,7 @@ class Fold {
 }
 
 function line({at, level, text}) {
-  return el("li", {class: level}, el("time", {}, clock(at)), " ", el("span", {}, text));
+  return el("li", {class: level}, el("time", {title: moment(at)}, isToday(at) ? clock(at) : moment(at)), " ", el("span", {}, text));
 }
 
 // Events of the daemon, oldest first. If the same happens to several members at a time, it is said once.

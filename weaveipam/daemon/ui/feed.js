@@ -22,8 +22,9 @@ export function describePath(name, kind, all) {
   return `cluster/describe/${encodeURIComponent(name)}?${query}`;
 }
 
-// Of the time between two requests, the daemon works at most this part.
+// The daemon should work at most this part of the time between two requests.
 const SHARE = 0.1;
+const SLOWDOWN_MAX = 3; // otherwise one stalled request would pause a feed for minutes
 const RETRY_S = 5;
 const LATE_S = 8;
 
@@ -31,6 +32,7 @@ export class Feed {
   // `path` may be a function, whose result can be null: nothing is asked then.
   constructor(path, every_s, take, failed) {
     Object.assign(this, {path, every_s, take, failed, timer: 0, asking: null, began: null, failure: null});
+    this.answered = 0; // the time of the last response
   }
 
   // How long it has been waiting for an answer.
@@ -53,8 +55,10 @@ export class Feed {
         const answer = await ask(path, mine.signal);
         if (this.asking !== mine) return;
         this.failure = null;
+        this.answered = Date.now();
         this.take(answer);
-        wait_s = Math.max(wait_s, (performance.now() - began) / 1000 / SHARE);
+        const fair_s = (performance.now() - began) / 1000 / SHARE;
+        wait_s = Math.min(Math.max(wait_s, fair_s), SLOWDOWN_MAX * wait_s);
       }
     } catch (error) {
       if (this.asking !== mine) return;
@@ -67,14 +71,20 @@ export class Feed {
   }
 }
 
+// What to tell the user about an error of `ask`. A TypeError means that there was no response at all.
+export const explain = error =>
+  error instanceof TypeError
+    ? "There is no response. Check the daemon, and any weaveipam ui or port forward in between."
+    : error.message;
+
 // Why the page may not show the present: a sentence with a level, or undefined.
-export function trouble(feeds) {
+// With `isStale`, nothing on the page can be trusted. `pulse` is the feed that is asked most often.
+export function trouble(feeds, pulse) {
   const failures = feeds.map(feed => feed.failure).filter(Boolean);
   const lost = failures.find(error => !(error instanceof Refused) || error.problem.type === "unreachable");
-  // A TypeError: there was no answer at all.
-  const why = lost instanceof TypeError ? "Are weaveipam ui and the port forward running?" : lost?.message;
-  if (lost) return {level: "bad", text: "The daemon is unreachable.", more: why};
-  if (feeds.some(feed => feed.waits_s > LATE_S))
-    return {level: "bad", text: "The daemon is slow to respond."};
+  if (lost) return {level: "bad", text: "The daemon is unreachable.", more: explain(lost), isStale: true};
+  const isStale = pulse.answered > 0 && !pulse.failure && Date.now() - pulse.answered > 1000 * LATE_S;
+  if (isStale || feeds.some(feed => feed.waits_s > LATE_S))
+    return {level: "bad", text: "The daemon is slow to respond.", isStale};
   return failures.length ? {level: "warn", text: failures[0].message} : undefined;
 }

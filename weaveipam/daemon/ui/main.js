@@ -14,8 +14,7 @@ import {Services} from "./services.js";
 import {Summary} from "./summary.js";
 
 const model = new Model();
-let answered = 0,
-  last = 0; // event of the daemon
+let last = 0; // event of the daemon
 
 // The view
 
@@ -27,6 +26,7 @@ const read = () => {
     range: asked.get("range") ?? "",
     find: asked.get("find") ?? "",
     kind: asked.get("kind") ?? "",
+    all: asked.get("all") ?? "",
     services: asked.get("services") ?? "",
     members: asked.get("members") ?? "",
     sort: asked.get("sort") ?? "",
@@ -45,7 +45,7 @@ function go(change, step = true) {
 function turned(change) {
   if ("pool" in change || "family" in change) feeds.ring.now();
   if ("pool" in change || "range" in change) feeds.used.now();
-  search.find(view.find, view.kind);
+  search.find(view);
   draw();
 }
 
@@ -61,13 +61,18 @@ const map = new AddressMap(
   address => search.open(address, "address"),
 );
 const past = new History();
-const pools = new Pools((pool, family) => go({pool, family, range: "", services: ""}));
+const pools = new Pools((pool, family) => {
+  go({pool, family, range: "", services: ""});
+  // The list can be much longer than the window.
+  const box = () => get(model.poolOf(view)?.forServices ? "service-box" : "map-box");
+  requestAnimationFrame(() => box().scrollIntoView({block: "nearest"}));
+});
 const members = new Members(
   text => go({members: text}, false),
   sort => go({sort}, false),
 );
 const services = new Services(text => go({services: text}, false));
-const search = new Search((find, kind) => go({find, kind}), mapButton);
+const search = new Search((find, kind, all = "") => go({find, kind, all}), mapButton);
 
 // Returns a button that marks an address on the map of its pool, or null if the pool has no map.
 function mapButton({pool, address}) {
@@ -87,7 +92,6 @@ const events = new Events();
 // What the daemon is asked
 
 const heard = take => answer => {
-  answered = Date.now();
   take(answer);
   draw();
 };
@@ -106,6 +110,7 @@ const feeds = {
     } else if (before.some((member, place) => member.state !== answer[place]?.state)) {
       feeds.counts.now();
       feeds.services.now();
+      search.refresh();
     }
   }),
   decisions: feed("decisions", 3, answer => {
@@ -126,7 +131,9 @@ const feeds = {
     model.unanswered = answer.unanswered;
     model.setCounts(counts);
     events.count(model.counts, answer.unanswered);
-    if (first) feeds.ring.now(); // it needs the family, and the network from `pools`
+    if (!first || !counts.length) return;
+    feeds.ring.now(); // it needs the family, and the network from `pools`
+    search.redraw(); // for the button to the map
   }),
   pools: feed("pools", 30, answer => {
     const first = !model.pools.length;
@@ -162,7 +169,7 @@ const feeds = {
       return `cluster/allocations?wait=1&network=${encodeURIComponent(network)}&range=${range}`;
     },
     5,
-    answer => model.setAllocations(answer.allocations, model.map(view)?.view),
+    answer => model.setAllocations(answer, model.map(view)?.view),
   ),
   services: feed(
     () => {
@@ -202,6 +209,7 @@ function show() {
     now = Date.now();
   header();
   pools.show(model.counts, pool);
+  get("no-pool").textContent = whyNoPool(pool);
   if (isNew("members", model.members, model.check, model.electors, pool, view.members, view.sort))
     members.show(model, pool, view.members, view.sort);
   showServices(pool?.forServices ? pool : null);
@@ -214,6 +222,11 @@ function show() {
   past.show(data, colours, now);
 }
 
+function whyNoPool(pool) {
+  if (pool || !feeds.counts.answered) return "";
+  return view.pool ? `There is no pool ${view.pool}. It may have been deleted.` : "There are no pools yet.";
+}
+
 // `pool` is null unless a Service pool is chosen.
 function showServices(pool) {
   get("service-box").hidden = !pool;
@@ -224,16 +237,23 @@ function showServices(pool) {
     services.show(pool, description, view.services);
 }
 
-const header = () => summary.show(model, trouble(Object.values(feeds)), answered);
+// Shows the top of the page, and returns whether the page is current.
+function header() {
+  const why = trouble(Object.values(feeds), feeds.members);
+  const times = [feeds.members, feeds.counts, feeds.check].map(each => each.answered).filter(Boolean);
+  summary.show(model, why, Math.min(...times));
+  document.body.classList.toggle("stale", Boolean(why?.isStale));
+  return !why?.isStale;
+}
 
 // Start
 
-search.find(view.find, view.kind);
+search.find(view);
 for (const each of Object.values(feeds)) each.now();
 setInterval(() => {
-  tick();
-  header();
+  if (header()) tick();
 }, 1000);
+setInterval(() => search.refresh(), 15_000);
 document.addEventListener("visibilitychange", () => {
   if (!document.hidden) for (const each of Object.values(feeds)) each.now();
 });

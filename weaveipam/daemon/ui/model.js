@@ -30,6 +30,7 @@ export class Model {
     this.short = new Map();
     this.begins = new Map();
     this.silent = new Set();
+    this.unlisted = new Set(); // the members whose allocations `used` lacks
   }
 
   setMembers(members, now = Date.now()) {
@@ -88,7 +89,7 @@ export class Model {
 
   poolOf({pool, family}) {
     const there = this.counts.filter(count => count.name === (pool || this.defaultPool));
-    return there.find(count => count.family === family) ?? there[0] ?? this.counts[0];
+    return there.find(count => count.family === family) ?? there[0] ?? (pool ? undefined : this.counts[0]);
   }
 
   setRing(runs) {
@@ -96,7 +97,8 @@ export class Model {
   }
 
   // `view` is the range that they are of.
-  setAllocations(allocations, view) {
+  setAllocations({allocations, unanswered}, view) {
+    this.unlisted = new Set(unanswered.map(member => member.name));
     this.used = new Map();
     this.loaded = view ? formatRange(view) : "";
     for (const {addresses, labels, key, node, since} of allocations) {
@@ -139,6 +141,7 @@ export class Model {
       shortOf: name => this.shortOf(name),
       inkOn: name => this.inkOn(name),
       isSilent: name => this.silent.has(name),
+      isUnlisted: name => this.unlisted.has(name),
       isNever: address => never.some(range => range.start <= address && address < range.stop),
       countOf: name => nodes.get(name) ?? {used: 0, owned: 0},
       fillOf: name => (nodes.get(name)?.owned ? nodes.get(name).used / nodes.get(name).owned : 0),

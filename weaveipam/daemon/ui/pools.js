@@ -16,7 +16,10 @@ const ALL_MAX = 24, // with more pools, the list begins with only the fullest
   FULLEST = 6;
 
 // Reserved, cooling and unreachable addresses keep a pool below 100% although it has none to allocate.
-const fill = pool => (pool.used && !pool.free ? "none free" : `${percent(pool.used, pool.size)} used`);
+const isFull = pool => pool.used > 0 && !pool.free;
+// Only an address's owner knows whether it is in use.
+const bound = pool => (pool.unreachable ? "at least " : "");
+const fill = pool => (isFull(pool) ? "none free" : `${bound(pool)}${percent(pool.used, pool.size)} used`);
 
 export class Pools {
   // `choose` is called with the name and the family of a pool.
@@ -65,7 +68,7 @@ export class Pools {
             "span",
             {class: part},
             el("i", {class: `swatch ${part}`}),
-            `${count(pool[part])} ${WORDS[part]}`,
+            `${part === "used" ? bound(pool) : ""}${count(pool[part])} ${WORDS[part]}`,
           ),
         ),
       ),
@@ -73,7 +76,7 @@ export class Pools {
   }
 }
 
-const share = pool => (pool.size ? pool.used / pool.size : 0);
+const share = pool => (isFull(pool) ? 1 : pool.size && pool.used / pool.size);
 
 export function bar(pool) {
   const present = PARTS.filter(part => pool[part] > 0);

@@ -10,15 +10,15 @@ import {
   matchList,
 } from "./description.js";
 import {el, get} from "./dom.js";
-import {ask, describePath} from "./feed.js";
+import {ask, describePath, explain} from "./feed.js";
 import {past} from "./past.js";
 import {clock} from "./words.js";
 
 export class Search {
-  // `wanted` is called with a text and its kind, which is empty for a search.
+  // `wanted` is called with a text, its kind, which is empty for a search, and "true" to show all rows.
   // `mapButton` is called with a row of a description, and returns a button for the map, or null.
   constructor(wanted, mapButton) {
-    Object.assign(this, {wanted, mapButton, text: "", kind: "", asking: null});
+    Object.assign(this, {wanted, mapButton, text: "", kind: "", all: "", asking: null, shown: null});
     this.input = get("find");
     this.box = get("found");
     get("search").addEventListener("submit", event => {
@@ -43,9 +43,9 @@ export class Search {
     scrollTo(0, 0);
   }
 
-  find(text, kind) {
-    if (text === this.text && kind === this.kind) return;
-    Object.assign(this, {text, kind});
+  find({find: text, kind, all}) {
+    if (text === this.text && kind === this.kind && all === this.all) return;
+    Object.assign(this, {text, kind, all, shown: null});
     this.input.value = text;
     this.box.hidden = !text;
     this.asking?.abort();
@@ -53,31 +53,49 @@ export class Search {
     if (text) this.load();
   }
 
-  async load(all = false) {
+  // Loads the description again, unless the user is working with it.
+  refresh() {
+    const isInUse =
+      this.box.matches(":has(:focus, details[open])") ||
+      this.box.querySelector("input")?.value ||
+      !getSelection().isCollapsed;
+    if (this.shown && !isInUse && !document.hidden) this.load();
+  }
+
+  async load() {
     this.asking?.abort();
     const {signal} = (this.asking = new AbortController());
-    let parts;
+    let shown;
     try {
-      parts = this.tell(await ask(describePath(this.text, this.kind, all), signal));
+      shown = {description: await ask(describePath(this.text, this.kind, this.all), signal), at: Date.now()};
     } catch (error) {
-      parts = [el("p", {}, error.message)];
+      shown = {error};
     }
     if (signal.aborted) return;
+    this.shown = shown;
+    this.redraw();
+  }
+
+  redraw() {
+    if (!this.shown) return;
+    const {description, at, error} = this.shown;
+    const parts = error ? [el("p", {}, explain(error))] : this.tell(description, at);
     const close = {type: "button", class: "close", "aria-label": "Close", onclick: () => this.wanted("", "")};
     this.box.replaceChildren(el("button", close, "×"), ...parts.filter(Boolean));
   }
 
-  tell(description) {
+  tell(description, at) {
     const {subject, matches, addresses, earlier, more, missing, findings} = description;
+    const onclick = () => this.wanted(this.text, this.kind, "true");
     const rest = [
-      more && el("button", {type: "button", class: "copy", onclick: () => this.load(true)}, "Show all"),
+      more && el("button", {type: "button", class: "copy", onclick}, "Show all"),
       ...missing.map(sentence => el("p", {class: "incomplete"}, sentence)),
       findings.length && findingList(findings),
     ];
-    if (!subject) return [heading("matches for", this.text), matchList(matches), ...rest];
+    if (!subject) return [heading("matches for", this.text, at), matchList(matches), ...rest];
     const onMap = subject.kind === "address" && addresses.length > 0 && this.mapButton(addresses[0]);
     return [
-      heading(kindName(subject.kind), subject.name, onMap),
+      heading(kindName(subject.kind), subject.name, at, onMap),
       factList(description),
       addresses.length && addressTable(description),
       !isGroup(subject) && past(subject.name, earlier.length > 0 && earlierTable(earlier)),
@@ -86,8 +104,8 @@ export class Search {
   }
 }
 
-// A description is not refreshed as the rest of the page is, so it has its own time.
-function heading(kind, name, button) {
+// A description is refreshed less often than the rest of the page, so it has its own time.
+function heading(kind, name, at, button) {
   const title = el("h2", {}, el("span", {class: "kind"}, kind), " ", name);
-  return el("div", {class: "head"}, title, el("time", {}, `as of ${clock(Date.now())}`), button);
+  return el("div", {class: "head"}, title, el("time", {}, `as of ${clock(at)}`), button);
 }

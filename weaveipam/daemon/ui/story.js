@@ -257,9 +257,12 @@ function reported(problems) {
       text: ended(summary),
       more: nodes.length ? `${nodes.length === 1 ? "Node" : "Nodes"}: ${names(nodes)}.` : "",
       cure: steps.join(" "),
+      findings: 1,
     }));
     const rest = alike.length - told.length;
-    if (rest) told.at(-1).more += ` weaveipam check --all shows ${count(rest)} more like this.`;
-    return told;
+    if (!rest) return told;
+    const [{kind}] = alike,
+      text = `weaveipam check --all shows ${count(rest)} more like this.`;
+    return [...told, {key: `more ${kind}`, level: told[0].level, text, findings: rest}];
   });
 }

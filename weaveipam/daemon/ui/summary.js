@@ -15,20 +15,21 @@ export class Summary {
     this.totals = new Rows(get("totals"), total);
   }
 
-  // `trouble` is a sentence if the page may not show the present. `answered` is the time of the last answer.
+  // `trouble` is a sentence if the page may not show the present. `answered` is the time of the oldest data.
   show(model, trouble, answered) {
     const there = model.members.filter(isMember);
     const story = [...(trouble ? [trouble] : []), ...sentences(model)];
     this.story.show(story);
     get("title").textContent = there.length ? noun(there.length, "member") : "Waiting for the daemon";
     const verdict = get("verdict"),
-      [level, text] = judged(story);
+      [level, text] = trouble?.isStale ? ["warn", "unknown"] : judged(story);
     verdict.hidden = !there.length;
     verdict.className = `verdict ${level}`;
     verdict.textContent = text;
     document.title = there.length ? `${text}: weaveipam` : "weaveipam";
     const me = model.members.find(member => member.self);
-    get("asked").textContent = me ? `weaveipam on ${me.name}, updated ${clock(answered)}` : "weaveipam";
+    const when = trouble?.isStale ? "last known state at" : "updated";
+    get("asked").textContent = me ? `weaveipam on ${me.name}, ${when} ${clock(answered)}` : "weaveipam";
     this.totals.show(
       totals(there, quorumOf(model), model.counts),
       ([name]) => name,
@@ -38,8 +39,8 @@ export class Summary {
 }
 
 function judged(story) {
-  const bad = story.filter(sentence => sentence.level === "bad").length;
-  if (bad) return ["bad", noun(bad, "problem")];
+  const problems = story.reduce((sum, {level, findings}) => sum + (findings ?? Number(level === "bad")), 0);
+  if (story.some(sentence => sentence.level === "bad")) return ["bad", noun(problems, "problem")];
   return story.some(sentence => sentence.level === "warn")
     ? ["warn", "needs attention"]
     : ["good", "healthy"];
@@ -58,7 +59,8 @@ function totals(members, quorum, counts) {
       pools.reduce((sum, pool) => sum + pool[part], 0),
     );
     if (!size) continue;
-    tiles.push([`IPv${family} in all pools`, `${count(used)} used`, `${count(free)} free`]);
+    const bound = pools.some(pool => pool.unreachable) ? "at least " : "";
+    tiles.push([`IPv${family} in all pools`, `${bound}${count(used)} used`, `${count(free)} free`]);
   }
   return tiles;
 }

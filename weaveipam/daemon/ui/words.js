@@ -71,6 +71,8 @@ export function shortNames(all) {
 // 2026-12-22 14:03:00, in the browser's time zone. Empty if the time is unknown.
 export const moment = time => (time ? new Date(time).toLocaleString("sv") : "");
 
+export const isToday = time => new Date(time).toDateString() === new Date().toDateString();
+
 export function clock(time) {
   return new Date(time).toLocaleTimeString("en-GB");
 }

@@ -54,6 +54,8 @@ _TITLES_MAX = 20
 """The most title lines that can precede the header."""
 _TOKENS = re.compile(r'[^\s,;"()]+')
 _SINGLE_CELL = re.compile(r'[\s,;]*+(?:"[^"]*"|[^\t,;]+)[\s,;]*')
+_NO_HOSTS = re.compile(r'"?No hosts"?[\s,;]*')
+"""Matches the row that phpIPAM exports for an empty subnet."""
 _PLACEHOLDER = re.compile(r"(?:[vV][46]|[^\d:])*")
 """Matches a cell such as `N/A`, `-` or `DHCPv6`, which cannot be a mistyped address."""
 _NAME_COLUMNS = "name the columns in the first line, such as ipv4,ipv6,name"
@@ -159,6 +161,8 @@ def _find_titles(lines: Sequence[tuple[int, str]]) -> set[int]:
         if line == lines[header][1]:  # an export of several subnets has one section per subnet
             titles.update(section_title, [number])
             section_title = []
+        elif _NO_HOSTS.fullmatch(line):
+            titles.add(number)
         elif _SINGLE_CELL.fullmatch(line) and not _mentions_host(line):
             section_title.append(number)
         else:

@@ -90,13 +90,13 @@ def test_a_refused_copy_affects_only_new_addresses() -> None:
     assert [(it.effect, set(it.addresses)) for it in health.faults] == [("selective", {"198.51.100.8"})]
 
 
-def test_a_copy_that_frr_k8s_cannot_apply_advertises_nothing_new() -> None:
-    """The sessions and routes of the last good configuration stay."""
-    health, before = Health("a"), seen({})
-    assert TEMPLATE
-    health.update(WANTED, before._replace(copies=[{"spec": TEMPLATE.spec_for("a", [ip_address(V4)])}]), 0)
+def test_during_a_failure_only_what_frr_runs_is_advertised() -> None:
+    """FRR may have applied all, some or none of the copy, and a new daemon cannot remember which."""
+    health, failed = Health("a"), seen({})._replace(failure="failed: secret router not found")
 
-    health.update(WANTED, before._replace(failure="failed: secret router not found"), 1)
+    health.update(WANTED, failed._replace(running=WANTED.addresses), 0)
+    assert list(health.faults) == []
+    health.update(WANTED, failed._replace(running={V4}), 1)
 
     assert ["secret router not found" in it.detail for it in health.findings] == [True]
     assert [it.version for it in health.faults] == [6]

@@ -64,9 +64,9 @@ from weaveipam.kube.keys import SECRET, SECRETS, KeySecret
 from weaveipam.kube.migration import LABEL
 from weaveipam.kube.node import OUT_OF_SERVICE
 from weaveipam.kube.service_classes import CLASSES
+from weaveipam.kube.service_messages import NO_POOL_SERVES
 from weaveipam.kube.service_status import (
     DEGRADED,
-    NO_POOL_SERVES,
     RECORD,
     SERVICES,
     SETTINGS,

@@ -25,6 +25,7 @@ from weaveipam.kube.objects import only_identity
 
 ROLES = Kind("roles", "rbac.authorization.k8s.io", name="Role")
 FAILURE_LENGTH_MAX = 400
+_NETWORK_LINE = re.compile(r"^ +network ([\da-f.:]+)/(?:32|128)\b", re.MULTILINE)
 _VTYSH_ERROR = re.compile(r"line \d+: % [^\\\n]+")
 """Matches the mistake in the long output of frr-reload.py, which may quote it as a bytes literal."""
 
@@ -83,9 +84,9 @@ class Copies:
                 refusals[name] = _without_passwords(str(error), specs.values())
         copies = [*self._own.objects.values()]
         states = [*self._states.objects.values()] if self._states.synced.is_set() else None
-        failure = self._node.objects.get(("", self._me), {}).get("failure", "") if copies else ""
-        failure = _without_passwords(failure, specs.values())[:FAILURE_LENGTH_MAX]
-        return Observation(templates, copies, states, refusals, failure)
+        node = self._node.objects.get(("", self._me), {}) if copies else {}
+        failure = _without_passwords(node.get("failure", ""), specs.values())[:FAILURE_LENGTH_MAX]
+        return Observation(templates, copies, states, refusals, failure, node.get("running", ()))
 
     def _specs(self, templates: Sequence[Template], wanted: Advertising) -> Iterator[tuple[str, Object]]:
         addresses = sorted(map(parse_address, wanted.addresses), key=lambda it: (it.version, it))
@@ -127,7 +128,10 @@ def _reduce_to_template(item: Object) -> Object:
 
 
 def _reduce_node_state(item: Object) -> Object:
-    return {**only_identity(item), "failure": _read_failure(item.get("status") or {})}
+    status = item.get("status") or {}
+    failure = _read_failure(status)
+    running = _NETWORK_LINE.findall(status.get("runningConfig", "")) if failure else ()
+    return {**only_identity(item), "failure": failure, "running": frozenset(running)}
 
 
 def _read_failure(status: Object) -> str:
@@ -139,7 +143,7 @@ def _read_failure(status: Object) -> str:
         return ""
     if error := _VTYSH_ERROR.search(log):
         return f"FRR has rejected its configuration ({error[0].strip()})"
-    return "FRR has failed to reload (see lastReloadResult in the node's FRRNodeState)"
+    return "FRR has failed to reload (see the log of the container reloader in the node's FRR-K8s pod)"
 
 
 def _without_passwords(text: str, specs: Iterable[Object]) -> str:

@@ -60,7 +60,9 @@ class Observation(NamedTuple):
     refusals: Mapping[str, str] = {}
     """Why a copy could not be written, by its name."""
     failure: str = ""
-    """Why FRR-K8s ignores all changes to this node's configuration, as when a Secret is missing."""
+    """Why FRR-K8s has not applied all of this node's configuration, as when a Secret is missing."""
+    running: Collection[str] = ()
+    """The addresses that FRR has during a `failure`. After a refused line, it applies all other lines."""
     why_unavailable: str = ""
     """What keeps the daemon from reading FRRConfigurations, and what to do."""
     is_frr_down: bool = False
@@ -76,8 +78,6 @@ class Health:
         self._me = me
         self._down_at: dict[Peer, float] = {}
         """When each session that is not established starts to count as down."""
-        self._applied: set[str] | None = None
-        """The addresses in the copies before `Observation.failure` began, or None if that is unknown."""
         self.findings: Sequence[Problem] = ()
         self.faults: tuple[Fault, ...] = ()
         self.due_at = math.inf
@@ -96,11 +96,9 @@ class Health:
             down, unknown = {}, [Problem(BGP_STATUS_UNKNOWN, _STATES_UNKNOWN)]
         advertised = {address for peer, addresses in sessions if peer not in down for address in addresses}
         refusals = dict(seen.refusals)
-        if not seen.failure or self._applied is None:
-            self._applied = {address for _, addresses in sessions for address in addresses}
         if seen.failure:
             refusals[self._me] = seen.failure
-        advertised &= self._applied
+            advertised.intersection_update(seen.running)
         why = "has a BGP session that is down" if down else "has no FRRConfiguration for some BGP addresses"
         if seen.is_network_unavailable:
             why = _UNAVAILABLE.why
@@ -116,7 +114,7 @@ class Health:
 
     def _refusal_finding(self, name: str, error: str) -> Problem:
         advice = "Correct the template, its Secret or a conflicting FRRConfiguration, or start the webhook"
-        cause = f"the routes of {self._me} do not follow the Services, because {error.rstrip('.')}"
+        cause = f"the routes of {self._me} may not follow the Services, because {error.rstrip('.')}"
         return Problem("bgp-copy-refused", f"{cause}. {advice}", name, advice=advice)
 
     def _session_finding(self, peer: Peer, state: str | None, *, is_frr_down: bool) -> Problem:

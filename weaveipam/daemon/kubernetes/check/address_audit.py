@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 from ring.address import format_address
 from weaveipam.client.cluster_problems import ClusterProblem
@@ -20,7 +21,7 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.check.cluster import ReadAllocations
 from weaveipam.daemon.kubernetes.check.address_comparison import AddressComparison, Suspect, is_duplicate
-from weaveipam.daemon.kubernetes.check.address_users import is_current, list_uses
+from weaveipam.daemon.kubernetes.check.address_users import Use, is_current, list_uses
 from weaveipam.daemon.kubernetes.check.cluster_scan import api_failure_finding
 from weaveipam.daemon.paging import yield_to_clients
 from weaveipam.errors import ConfigError
@@ -114,14 +115,14 @@ class AddressAudit:
 
 def _make_findings(suspects: Sequence[Suspect]) -> Iterator[ClusterProblem]:
     """Yields one finding for each duplicate IP, and one for all unallocated addresses on each node."""
-    unallocated: dict[str, list[str]] = {}
+    unallocated: dict[str, dict[str, Use]] = {}
     for suspect in suspects:
         first = suspect.uses[0]
         address = format_address(first.family, first.address)
         if suspect.network != DEFAULT_NETWORK:
             address += f" in network {suspect.network}"
         if not is_duplicate(suspect.uses):
-            unallocated.setdefault(first.node, []).append(f"{address} of {first}")
+            unallocated.setdefault(first.node, {})[f"{address} of {first}"] = first
             continue
         cure = (
             f"{_CAUSE_FIRST}Run `weaveipam lookup {format_address(first.family, first.address)}` to see "
@@ -129,11 +130,23 @@ def _make_findings(suspects: Sequence[Suspect]) -> Iterator[ClusterProblem]:
         )
         cause = f"Kubernetes reports {address} for {listed([*map(str, suspect.uses)])}."
         nodes = tuple(sorted({use.node for use in suspect.uses} - {""}))
-        yield ClusterProblem(DUPLICATE, cause, nodes=nodes).with_advice(cure)
+        yield _about(ClusterProblem(DUPLICATE, cause, nodes=nodes), suspect.uses).with_advice(cure)
     for node, uses in sorted(unallocated.items()):
         cure = (
             f"{_CAUSE_FIRST if node else ''}Recreate these {'pods' if node else 'Services'}. If another IPAM "
             "has assigned the addresses, import them or exclude them from the pool."
         )
-        cause = f"Addresses are in use but not allocated, so they can be assigned again: {listed(uses)}."
-        yield ClusterProblem(UNALLOCATED, cause, nodes=(node,) if node else ()).with_advice(cure)
+        if not node:
+            cure += " For a Service of another loadBalancerClass, follow the advice in its events instead."
+        cause = f"Addresses are in use but not allocated, so they can be assigned again: {listed([*uses])}."
+        finding = ClusterProblem(UNALLOCATED, cause, nodes=(node,) if node else ())
+        yield _about(finding, [*uses.values()]).with_advice(cure)
+
+
+def _about(finding: ClusterProblem, uses: Sequence[Use]) -> ClusterProblem:
+    return replace(
+        finding,
+        services=tuple(use.name for use in uses if use.is_service),
+        pods=tuple(use.name for use in uses if not use.is_service),
+        addresses=tuple(dict.fromkeys(format_address(use.family, use.address) for use in uses)),
+    )

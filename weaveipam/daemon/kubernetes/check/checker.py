@@ -119,6 +119,15 @@ class Checker(ClusterChecks):
             return [api_failure_finding(f"The API server did not respond within {WAIT_S:g} s.")]
         return self._findings
 
+    async def scan_for(self, services: Collection[str]) -> Sequence[ClusterProblem]:
+        """Scans the cluster without reading any other Services than these."""
+        if (members := await self._read_members()) is None:
+            return ()
+        announcing = self._announcing()
+        return await scan_cluster(
+            self._client, self._keys, members, announcing=announcing, only_services=services
+        )
+
     async def find_restarting(self, suspects: Collection[str]) -> Collection[str]:
         """Returns the restarting members. None gets a grace period if the API server does not respond."""
         member_list = await self._ask(GetMembers())

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import shlex
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from dataclasses import replace
 from typing import Concatenate, NamedTuple, ParamSpec, TypeVar
 
@@ -92,11 +92,13 @@ async def scan_cluster(
     members: Members,
     limit_s: float = SCAN_TIMEOUT_S,
     announcing: AnnouncementState = _NO_OUTAGES,
+    only_services: Collection[str] | None = None,
 ) -> list[ClusterProblem]:
     """
     Runs all checks and returns their findings, with causes ordered before their possible consequences.
 
-    Checks that fail or time out are reported together in one additional finding.
+    Checks that fail or time out are reported together in one additional finding. With `only_services`, no
+    other Service is read, so the cost does not depend on their number.
     """
     checks, namespace = _Checks(limit_s), client.access.namespace
     run_check = checks.run
@@ -115,7 +117,8 @@ async def scan_cluster(
             run_check("the DaemonSet", get_or_none(client, DAEMON_SETS, DAEMON_SET, namespace), None)
         )
         controller = start(run_check("the controller", read_controller(client), ControllerState()))
-        balanced = start(run_check("Services", services.read_problems(client), services.ServiceProblems()))
+        read_services = services.read_problems(client, only=only_services)
+        balanced = start(run_check("Services", read_services, services.ServiceProblems()))
         states = start(run_check("Nodes", nodes.read_nodes(client, members.unreachable), {}))
         newcomers = start(
             run_check("Nodes", with_daemons(nodes.read_newcomers, members.names), nodes.Newcomers())

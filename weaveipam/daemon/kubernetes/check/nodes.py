@@ -204,18 +204,20 @@ def findings(
     uninspected = [name for name in unreachable if name not in all_states]
     for names in sorted(by_state.values(), key=len, reverse=True):
         state, is_member = all_states[names[0]], any(name in unreachable for name in names)
+        pools: tuple[str, ...] = ()
         if state.host is Host.RUNNING:
             cure, cause = _diagnose_pods(state.pod, names, namespace, is_member=is_member)
         else:
             cure, cause = _diagnose_hosts(state.host, names, has_controller=has_controller)
-            cause += _describe_blocked(blocked_pools)
+            pools = tuple(blocked_pools)
+            cause += _describe_blocked(pools)
         more: list[str] = []
         if is_member:  # the first finding about members also covers those that were not inspected
             more, uninspected = uninspected, []
         if more:
             cause += f" {len(more)} more members are not responding, and were not inspected."
         kind = NO_ANSWER if is_member else DAEMON_MISSING
-        yield ClusterProblem(kind, cause, nodes=(*names, *more)).with_advice(cure)
+        yield ClusterProblem(kind, cause, nodes=(*names, *more), pools=pools).with_advice(cure)
     if newcomers.without_pod:
         cure, _ = advice(PodState(Phase.MISSING), f"daemonset/{DAEMON_SET}", namespace)
         cause = f"The DaemonSet has no pod for {newcomers.without_pod} of its nodes. {_EFFECT}"

@@ -6,6 +6,8 @@ The functions in this module propagate the errors of the API client.
 
 from __future__ import annotations
 
+import json
+
 from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.core.protocol.findings import KEY_MISSING
 from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
@@ -69,7 +71,10 @@ async def cluster_findings(client: Client) -> list[ClusterProblem]:
 async def pool_findings(client: Client) -> list[ClusterProblem]:
     """Returns one finding with all reasons why the controller has not applied the configured pools."""
     state = await get_or_none(client, CONFIG_MAPS, APPLIED_POOLS, client.access.namespace) or {}
-    problems = (state.get("data") or {}).get("problems", "").splitlines()
+    data = state.get("data") or {}
+    if not (problems := data.get("problems", "").splitlines()):
+        return []
+    pools = tuple(json.loads(data.get("applied", "{}")))
     cure = "Correct the pools in your values or in config.toml, or remove the obstacle."
     cause = f"The cluster keeps its earlier pools: {'; '.join(problems)}"
-    return [ClusterProblem(NOT_APPLIED, cause).with_advice(cure)] if problems else []
+    return [ClusterProblem(NOT_APPLIED, cause, pools=pools).with_advice(cure)]

@@ -8,7 +8,6 @@ the API server, and happens only in the namespaces of pods that have been waitin
 from __future__ import annotations
 
 import asyncio
-import math
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
@@ -97,6 +96,7 @@ class _Event(NamedTuple):
     first_at: str
     reason: str
     message: str
+    is_warning: bool = False
 
 
 async def read_stuck(client: Client, daemons: Object | None, failing_s: float = FAILING_S) -> list[StuckPod]:
@@ -131,14 +131,29 @@ async def read_stuck(client: Client, daemons: Object | None, failing_s: float = 
 
 
 async def read_failure(client: Client, pod: Object) -> tuple[str, str] | None:
-    """Returns the kubelet's current error about a pod's sandbox and its remedy. API errors propagate."""
+    """
+    Returns the kubelet's newest warning about a pod that has no address, and the remedy.
+
+    The remedy is empty unless the warning is about the network. API client errors propagate.
+    """
     if not pod["spec"].get("nodeName") or not (waiting := _if_waiting(pod)):
         return None
-    fields = f"involvedObject.uid={waiting['uid']},source=kubelet"
-    listing = await client.listing(EVENTS, waiting["namespace"], fields=fields, keep=_reduce_event)
-    if not (message := _lasting_failure([item["event"] for item in listing.items], -math.inf)):
+    fields, node = f"involvedObject.uid={waiting['uid']},source=kubelet", waiting["node"]
+    listing, nodes = await asyncio.gather(
+        client.listing(EVENTS, waiting["namespace"], fields=fields, keep=_reduce_event),
+        read_nodes(client, [node]),
+    )
+    events = [item["event"] for item in listing.items]
+    if nodes[node].is_ready:
+        events = _without_readiness(events)
+    progress_at = max((it.last_at for it in events if it.reason in _PROGRESS), default="")
+    warnings = [it for it in events if it.last_at > progress_at and (it.is_warning or it.reason in _FAILURES)]
+    if not warnings:
         return None
-    return _quote(message), _advise(message, waiting["node"], client.access.namespace)
+    newest = max(warnings)
+    message = _cause_in(newest)
+    is_ours = newest.reason in _FAILURES and _ANY_NETWORK.search(newest.message)
+    return _quote(message), _advise(message, node, client.access.namespace) if is_ours else ""
 
 
 def _current_events(events: Sequence[_Event], node: NodeState) -> Sequence[_Event]:
@@ -147,7 +162,11 @@ def _current_events(events: Sequence[_Event], node: NodeState) -> Sequence[_Even
         return ()
     if node.host is Host.RUNNING and not node.is_ready:
         return events
-    # No event says that the network has become ready, and the pod may now be waiting for a volume.
+    return _without_readiness(events)
+
+
+def _without_readiness(events: Sequence[_Event]) -> list[_Event]:
+    """Drops the events that a ready node has outdated, because no event says that its network is ready."""
     return [event for event in events if event.reason != _NOT_READY]
 
 
@@ -165,7 +184,9 @@ def _if_waiting(pod: Object) -> Object:
 def _reduce_event(item: Object) -> Object:
     created = item["metadata"]["creationTimestamp"]
     last_at, first_at = (item.get(key) or created for key in ("lastTimestamp", "firstTimestamp"))
-    event = _Event(last_at, first_at, item.get("reason", ""), item.get("message", ""))
+    event = _Event(
+        last_at, first_at, item.get("reason", ""), item.get("message", ""), item.get("type") == "Warning"
+    )
     return {"uid": item["involvedObject"].get("uid", ""), "event": event}
 
 
@@ -175,7 +196,11 @@ def _lasting_failure(events: Sequence[_Event], failing_s: float) -> str:
     failures = [event for event in events if event.reason in _FAILURES and event.last_at > progress_at]
     if not failures or seconds_since(max(progress_at, min(it.first_at for it in failures))) < failing_s:
         return ""
-    return _SHIM_CONFIG.sub("", _PREAMBLE.sub("", max(failures).message))
+    return _cause_in(max(failures))
+
+
+def _cause_in(event: _Event) -> str:
+    return _SHIM_CONFIG.sub("", _PREAMBLE.sub("", event.message))
 
 
 def findings(
@@ -216,7 +241,8 @@ def _describe(kind: str, pods: Sequence[StuckPod], namespace: str) -> ClusterPro
     message, advice = _quote(pods[0].message), _advise(pods[0].message, nodes[0], namespace)
     cause = f"{subject} had no network for over a minute, on {listed(nodes)}. The kubelet says: {message}"
     causes = () if _NO_PLUGIN.search(pods[0].message) else (Reference(REQUESTS_REFUSED),)
-    return ClusterProblem(kind, cause, nodes=nodes, causes=causes).with_advice(advice)
+    concerned = tuple(pod.name for pod in pods)
+    return ClusterProblem(kind, cause, nodes=nodes, pods=concerned, causes=causes).with_advice(advice)
 
 
 def _quote(message: str) -> str:

@@ -6,30 +6,30 @@ This module also reports a controller that is down, because that may be the caus
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import asyncio
+from collections.abc import Collection, Iterator, Sequence
 from operator import attrgetter
 from typing import NamedTuple
 
-from weaveipam.client.cluster_problems import ClusterProblem
+from weaveipam.client.cluster_problems import ClusterProblem, Wait
 from weaveipam.core.protocol.findings import POOL_FULL, Reference
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.kubernetes.check.controller import LEADER_CHANGE_S, NAME, ControllerState
-from weaveipam.daemon.kubernetes.check.object_helpers import age_s, get_or_none, seconds_since
+from weaveipam.daemon.kubernetes.check.object_helpers import age_s, get_or_none, list_named, seconds_since
 from weaveipam.kube.client import CONFIG_MAPS, Client, InvalidError, Keep, Object
 from weaveipam.kube.objects import condition_of
 from weaveipam.kube.service_classes import CLASSES, served_classes
 from weaveipam.kube.service_finalizers import leftover_finalizers, removal_command
+from weaveipam.kube.service_messages import parse_rejection
 from weaveipam.kube.service_status import (
     ASSIGNED,
     CONTESTED,
     DEGRADED,
     FOREIGN_STATUS,
     LOAD_BALANCERS,
-    NO_POOL_SERVES,
     SERVICES,
     SETTINGS,
     TWO_CONTROLLERS,
-    exhausted_pools,
 )
 
 CONTROLLER_DOWN, PENDING = "controller-down", "service-pending"
@@ -49,20 +49,6 @@ _TRANSIENT = ("", "DaemonsNotReady")
 """The reasons with which a new Service briefly waits during a leader change or a rollout."""
 _WRITTEN_BY_OTHERS = (FOREIGN_STATUS, TWO_CONTROLLERS)
 """The reasons with which any addresses in the status come from another controller."""
-_QUOTING_OTHERS = (*_WRITTEN_BY_OTHERS, "Exhausted", "ManagerFailed", "ManagerRefused")
-"""The reasons whose messages can end with another program's text."""
-_CURES = {
-    TWO_CONTROLLERS: "The addresses return within 5 minutes after the other controller has stopped",
-    FOREIGN_STATUS: "Clear the status that another controller left, or leave the Service to that controller",
-    "Exhausted": "Add a range, or delete a Service",
-    "AddressInUse": "Request another address",
-    "DaemonsNotReady": "Wait until all daemons respond",
-    "ManagerFailed": "Repair the address manager of the group",
-    "ManagerRefused": "Repair the address manager of the group",
-}
-"""The remedies for those reasons, and for messages that do not end with their own."""
-_CREATE_POOL = "Create a WeavePool with `services: layer2`"
-_OTHER_CURE = "Correct the Service, or its pool or group"
 _DEGRADED_CURE = "The Service keeps its current addresses until you change it."
 _CONTESTED_CURE = "This finding ends 10 minutes after the other controller's last change."
 
@@ -89,15 +75,22 @@ class ServiceProblems(NamedTuple):
     """The findings about Services that are degraded or contested, or that a finalizer keeps."""
 
 
-async def read_problems(client: Client, deletion_s: float = DELETION_S) -> ServiceProblems:
-    """Returns the problems of all Services, which it lists once. API client errors propagate."""
+async def read_problems(
+    client: Client, deletion_s: float = DELETION_S, only: Collection[str] | None = None
+) -> ServiceProblems:
+    """Returns the problems of all Services, or `only` of the named ones. API client errors propagate."""
     settings = await get_or_none(client, CONFIG_MAPS, SETTINGS, client.access.namespace)
 
     def keep(item: Object) -> Object:
         problem = problem_of(item, settings, deletion_s) if is_ours(item, settings) else None
         return {"problem": problem} if problem else {}
 
-    problems = [item["problem"] for item in await list_load_balancers(client, keep)]
+    if only is None:
+        items = await list_load_balancers(client, keep)
+    else:
+        found = await asyncio.gather(*(list_named(client, SERVICES, name) for name in only))
+        items = [keep(item) for listed_items in found for item in listed_items]
+    problems = [item["problem"] for item in items if item]
     pending = sorted(it for it in problems if isinstance(it, Pending))
     warnings = sorted((it for it in problems if isinstance(it, ClusterProblem)), key=attrgetter("subject"))
     return ServiceProblems(pending, list(_summarize(warnings)))
@@ -181,17 +174,24 @@ def findings(
         cause += "WeavePools, NetworkAttachmentDefinitions and claims are not served." + (
             f" {_describe_pending(served)}." if served else ""
         )
-        yield ClusterProblem(CONTROLLER_DOWN, cause, services=_names(served)).with_advice(controller.cure)
+        why = f"no controller is working: {controller.why}"
+        yield _finding(CONTROLLER_DOWN, cause, served, why, controller.cure)
     elif not controller.cure:
         overdue = [it for it in served if it.reason not in _TRANSIENT or it.pending_s >= LEADER_CHANGE_S]
         yield from _rejection_findings([service for service in overdue if service.reason])
         if unprocessed := [service for service in overdue if not service.reason]:
             cure = f"Correct the error in `kubectl -n {namespace} logs -l app.kubernetes.io/name={NAME}`."
             cause = f"{_describe_pending(unprocessed)}. The controller has reported no reason."
-            yield ClusterProblem(PENDING, cause, services=_names(unprocessed)).with_advice(cure)
+            yield _finding(PENDING, cause, unprocessed, "the controller has reported no reason", cure)
     if disabled := [service for service in pending if not service.is_enabled]:
-        cause = f"{_describe_pending(disabled)}: the class is {CLASSES[0]}, but Services are not turned on."
-        yield ClusterProblem(PENDING, cause, services=_names(disabled)).with_advice(ENABLE)
+        why = f"the class is {CLASSES[0]}, but Services are not turned on"
+        yield _finding(PENDING, f"{_describe_pending(disabled)}: {why}.", disabled, why, ENABLE)
+
+
+def _finding(kind: str, cause: str, services: Sequence[Pending], why: str, advice: str) -> ClusterProblem:
+    """Returns the finding for Services that wait for something other than a pool."""
+    waits = tuple(Wait(service.name, why, advice) for service in services)
+    return ClusterProblem(kind, cause, services=_names(services), waits=waits).with_advice(advice)
 
 
 def _rejection_findings(services: Sequence[Pending]) -> Iterator[ClusterProblem]:
@@ -200,30 +200,26 @@ def _rejection_findings(services: Sequence[Pending]) -> Iterator[ClusterProblem]
     for service in services:
         by_reason.setdefault((service.reason, service.message), []).append(service)
     groups = sorted(by_reason.values(), key=len, reverse=True)
-    for group in groups[:REASONS_MAX]:
-        message, cure = (text[:MESSAGE_CHARACTERS_MAX] for text in _cause_and_cure(group[0]))
-        causes = tuple(Reference(POOL_FULL, pool) for pool in exhausted_pools(group[0].message))
-        cause = f"{_describe_pending(group)}: {message}"
-        yield ClusterProblem(PENDING, cause, services=_names(group), causes=causes).with_advice(f"{cure}.")
+    yield from map(_rejection_finding, groups[:REASONS_MAX])
     if rest := sorted(service for group in groups[REASONS_MAX:] for service in group):
-        cure = "See the reasons: `kubectl get events -A --field-selector reason=AllocationFailed`."
-        yield ClusterProblem(PENDING, f"{_describe_pending(rest)}.", services=_names(rest)).with_advice(cure)
+        waits = tuple(wait for group in groups[REASONS_MAX:] for wait in _rejection_finding(group).waits)
+        finding = ClusterProblem(PENDING, f"{_describe_pending(rest)}.", services=_names(rest), waits=waits)
+        yield finding.with_advice("See the reason of each: `weaveipam describe service NAMESPACE/NAME`.")
 
 
-def _cause_and_cure(service: Pending) -> tuple[str, str]:
-    """
-    Splits the controller's message into the cause and one remedy, which is usually its last sentence.
-
-    Earlier sentences can quote the Service's annotations, so they never become advice.
-    """
-    if service.message.startswith(NO_POOL_SERVES):
-        cause, found, rest = service.message.rpartition(f". {_CREATE_POOL}")
-        return (cause, _CREATE_POOL + rest) if found else (service.message, _CREATE_POOL)
-    cause, found, cure = service.message.rpartition(". ")
-    if found and service.reason not in _QUOTING_OTHERS and "`" not in cure:
-        return cause, cure.removesuffix(".")
-    cure = _CURES.get(service.reason, _OTHER_CURE)
-    return service.message.removesuffix(f". {cure}"), cure
+def _rejection_finding(services: Sequence[Pending]) -> ClusterProblem:
+    """Returns the finding for Services whose conditions have the same reason and message."""
+    rejection = parse_rejection(services[0].reason, services[0].message)
+    why, advice = rejection.cause[:MESSAGE_CHARACTERS_MAX], f"{rejection.advice[:MESSAGE_CHARACTERS_MAX]}."
+    return ClusterProblem(
+        PENDING,
+        f"{_describe_pending(services)}: {why}",
+        causes=tuple(Reference(POOL_FULL, pool) for pool in rejection.full_pools),
+        pools=rejection.pools,
+        services=_names(services),
+        addresses=rejection.addresses,
+        waits=tuple(Wait(it.name, why, advice, rejection.pools, rejection.addresses) for it in services),
+    ).with_advice(advice)
 
 
 def _names(services: Sequence[Pending]) -> tuple[str, ...]:

@@ -186,6 +186,12 @@ class ElectionDriver:
         why = "its pool or group leaves the announcement to another program"
         return {it: ServedAddress(sorted(names), "none", why) for it, names in users.items()} | served
 
+    async def announced_here(self) -> list[tuple[str, str]]:
+        """Returns each layer 2 address that this node holds, with each of its Services."""
+        async with self._stepped:
+            held = map(str, self._inputs.report.local.held) if self._inputs.report else ()
+            return sorted((it, name) for it in held for name in self._state.results.services_of(it))
+
     async def role_of(self, address: str) -> str:
         """Returns what a node uses an address for, such as its gateway, or "" if no node does."""
         async with self._stepped:

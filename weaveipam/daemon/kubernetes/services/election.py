@@ -32,7 +32,6 @@ from itertools import islice
 from typing import NamedTuple, TypeVar
 
 from weaveipam.client import responses
-from weaveipam.client.documents import UNKNOWN, is_unknown
 from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.core.protocol.fitness import ADDRESS_FILTERED, NOT_ADVERTISING, Fault
 from weaveipam.core.protocol.node_profile import Address, Network, NodeProfile
@@ -65,7 +64,7 @@ SUBNETS_MAX = 64
 UNFIT_MAX = 20
 """The most faults that are listed, because all nodes may have the same one."""
 _NO_FIT_NODE = "{} {}, but no healthy node is eligible"
-_UNATTENDED = UNKNOWN + "the daemon is down on {}, where FRR-K8s keeps the last routes"
+_UNATTENDED = "the daemon is down on {}, where FRR-K8s keeps the last routes"
 _REMOVE_ADVICE = "Remove it from the pool, and give the Service another address"
 _PROXY_ARP_ADVICE = "If that host is a router with proxy ARP, set routes.probe = false instead"
 
@@ -352,7 +351,8 @@ class NodeElection:
             choice = self._choose_remote(choice, rule, services)
             is_unserved = choice.reason in {"NoNode", "NoFitNode"}
             if is_unserved and (nodes := self._unattended(choice.address, rule, services)):
-                return choice._replace(announced=True, reason="", why=_UNATTENDED.format(listed(nodes)))
+                why = _UNATTENDED.format(listed(nodes))
+                return choice._replace(announced=True, reason="", why=why, is_unknown=True)
             return choice
         if not any(service.endpoints for service in services):
             return choice._replace(why="no endpoint is ready", reason="NoEndpoints")
@@ -367,13 +367,17 @@ class NodeElection:
 
     def explain(self, choice: NodeChoice, services: Sequence[AnnouncedService]) -> ServedAddress:
         """Returns a choice for people, with all nodes that announce the address or can take it over."""
-        served = ServedAddress(choice.services, choice.mode, choice.why, choice.reason)
+        endpoints = frozenset(node for service in services for node in service.endpoints)
+        served = ServedAddress(
+            choice.services, choice.mode, choice.why, choice.reason, choice.is_unknown, endpoints
+        )
         if not choice.announced:
-            return served
+            holders = self.presence.absent.intersection(self._terms.get(choice.address, ()))
+            return served._replace(absent_holders=holders)
         if choice.owner:
             return served._replace(nodes=(choice.owner,))
         address, rule = parse_address(choice.address), self._rule_of(choice, services)
-        if is_unknown(choice.why):
+        if choice.is_unknown:
             return served._replace(nodes=self._unattended(choice.address, rule, services))
         if choice.mode in ROUTED_MODES:
             nodes = self._remote_candidates(address, rule, services)

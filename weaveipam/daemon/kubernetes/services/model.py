@@ -55,6 +55,11 @@ class ServedAddress(NamedTuple):
     why: str
     reason: str = ""
     """Why the address is not served, as in `NodeChoice`."""
+    is_unknown: bool = False
+    endpoints: Collection[str] = ()
+    """The nodes with a ready endpoint. An empty name stands for endpoints outside the cluster."""
+    absent_holders: Collection[str] = ()
+    """The nodes that had an unannounced address when their daemon stopped, and whose kernels may keep it."""
     nodes: Collection[str] = ()
     """The nodes that announce the address."""
     standby: Collection[str] = ()
@@ -84,6 +89,7 @@ class NodeChoice(NamedTuple):
     is_fast: bool = False
     rechecks: bool = False
     other_devices: Sequence[str] = ()
+    is_unknown: bool = False
 
     def document(self) -> responses.Announcement:
         """Returns the choice in the format of the HTTP API."""
@@ -107,4 +113,5 @@ class NodeChoice(NamedTuple):
             "is_fast": self.is_fast,
             "rechecks": self.rechecks,
             "other_devices": list(self.other_devices),
+            "is_unknown": self.is_unknown,
         }

@@ -18,7 +18,6 @@ from collections import Counter
 from collections.abc import Collection, Container, Iterable, Iterator, Mapping
 from typing import NamedTuple, TypeVar
 
-from weaveipam.client.documents import is_unknown
 from weaveipam.core.protocol.fitness import Fault
 from weaveipam.core.protocol.node_profile import Address, NodeProfile
 from weaveipam.daemon.kubernetes.services.announcement_table import Position
@@ -150,7 +149,7 @@ class ElectionResults:
             if after and after.choice.here and after.choice.mode == "bgp":
                 self.advertised.add(address)
             self.unknown.pop(address, None)
-            if after and is_unknown(after.choice.why):
+            if after and after.choice.is_unknown:
                 self.unknown[address] = after.choice
             self._count_links(before, -1)
             self._count_links(after, 1)

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple, TypeAlias
 
 from weaveipam.core.protocol import fitness
-from weaveipam.core.protocol.findings import Problem
+from weaveipam.core.protocol.findings import CONCERNED_MAX, Problem
 from weaveipam.core.protocol.fitness import Fault
 
 HOLD_DOWN_S = 20.0
@@ -133,7 +133,11 @@ class OwnVerdict:
             advice = _cause_of(fault).advice.format(device=fault.device)
             if advice and matters(fault):
                 subject = fault.device and min(fault.addresses, default=fault.device)
-                problems.append(Problem(fault.kind, f"{self._me} {fault.why}. {advice}", subject))
+                detail, addresses = (
+                    f"{self._me} {fault.why}. {advice}",
+                    sorted(fault.addresses)[:CONCERNED_MAX],
+                )
+                problems.append(Problem(fault.kind, detail, subject, addresses=tuple(addresses)))
         return problems
 
     def _record(self, evidence: Evidence, now: float) -> tuple[_Key, _Record]:

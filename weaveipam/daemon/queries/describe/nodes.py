@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 
 from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.client.silent_members import short_time
@@ -26,19 +26,25 @@ async def describe_node(report: Report, member: MemberView) -> None:
     name, holders = member.peer.name, report.holders
     replies = await holders.ask(GetReport(), [name])
     own = next((it.response for it in replies.responses if isinstance(it.response, MemberReport)), None)
-    report.say("State", _state(member, own))
+    report.say("Daemon", _state(member, own))
     served = await holders.election.served() if holders.election else {}
     announced = {address: entry for address, entry in served.items() if name in entry.nodes}
     if served:
         report.say("Announces", _announces(announced.values()))
+    only_here = {it for entry in served.values() if {*entry.endpoints} == {name} for it in entry.services}
+    report.say("Only endpoint of", report.join(sorted(only_here)))
     report.addresses = await report.rows([], announced)
     if own is None:
         report.say("Pods", "unknown")
     else:
         await _add_allocations(report, member, own)
     report.say("Quorum", await _quorum(report, member))
-    problems = map(ClusterProblem.of, (await report.check_cluster())["problems"])
-    report.findings += [it for it in problems if name in it.nodes and it.kind != POOL_FULL]
+    report.findings += findings_of_node(name, (await report.check_cluster()).problems)
+
+
+def findings_of_node(name: str, problems: Iterable[ClusterProblem]) -> list[ClusterProblem]:
+    """Returns the problems of a node. A full pool is not one, although it lists all its owners."""
+    return [it for it in problems if name in it.nodes and it.kind != POOL_FULL]
 
 
 def _announces(announced: Collection[ServedAddress]) -> str:
@@ -54,7 +60,7 @@ def _state(member: MemberView, own: MemberReport | None) -> str:
     if own is not None:
         return f"{own.state}, version {own.version}" + (f": {own.why_not_ready}" if own.why_not_ready else "")
     if member.state is MemberState.ALIVE:
-        return "alive, but its daemon does not respond"
+        return "alive, but it does not respond to queries"
     since = f" for {short_time(member.seconds_in_state)}" if member.is_in_gossip else ""
     return f"{member.state.name.lower()}{since}"
 

@@ -3,22 +3,22 @@
 from __future__ import annotations
 
 import json
-import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 from ring.address import Family, Range, format_range
 from weaveipam.client import responses
-from weaveipam.client.cluster_problems import ClusterProblem
+from weaveipam.client.cluster_problems import ClusterProblem, Wait
 from weaveipam.config.pool_definition import range_tables
 from weaveipam.config.pool_printer import pool_table
-from weaveipam.core.access import BY_NAME_LABEL
+from weaveipam.core.access import describe_access
 from weaveipam.core.protocol.keys import User
 from weaveipam.core.protocol.requests.allocation import GetAllocations
 from weaveipam.core.protocol.requests.remote import GetReport
 from weaveipam.core.protocol.values import MANAGED_BY_LABEL, Pool
 from weaveipam.core.protocol.wording import short_count
-from weaveipam.daemon.kubernetes.check.services import CONTROLLER_DOWN, PENDING
-from weaveipam.daemon.queries.describe.report import ROWS_MAX, Report, mentions, new_row, pool_with, words_in
+from weaveipam.daemon.kubernetes.check.services import CONTROLLER_DOWN
+from weaveipam.daemon.queries.describe.relevance import Concerns
+from weaveipam.daemon.queries.describe.report import ROWS_MAX, Report, new_row, pool_with
 from weaveipam.daemon.queries.reports import read_usage
 
 LISTED_MAX = 2000
@@ -35,15 +35,8 @@ _GENERATED = {
     "claims": "the claims of machines",
     "network-plan": "the claims of a network instance",
 }
-_SELECTORS = {
-    "node_selector": "nodes",
-    "namespace_selector": "namespaces",
-    "pod_selector": "pods",
-    "service_selector": "Services",
-}
-_DESCRIBED = {"name", "ranges", "services", "manual", "restricted", *_SELECTORS}
+_DESCRIBED = {"name", "ranges", "services", "manual"}
 """The settings that other facts describe."""
-_POOL_NAME = re.compile(r"\b[Pp]ool ([\w.-]*\w)")
 
 
 async def describe_pool(report: Report, pool: Pool) -> None:
@@ -65,20 +58,24 @@ async def describe_pool(report: Report, pool: Pool) -> None:
     served = await holders.election.served() if holders.election and pool.holds_services else {}
     served = {address: entry for address, entry in served.items() if pool_with([pool], address)}
     rows = await report.rows(await _first_allocations(report, pool, usage), served)
-    check = await report.check_cluster()
+    checked = await report.check_cluster(None if pool.holds_services else ())
     services = {name for entry in served.values() for name in entry.services}
-    pending: list[responses.AddressUse] = []
-    if pool.holds_services:
-        pending += _pending_rows(pool, await report.service_pools(), check["findings"], services)
+    waits = [it for it in checked.waits if it.service not in services and _is_waiting_for(pool, it)]
+    pending = [new_row(None, [User("service", it.service)], it.why) for it in sorted(waits)]
     report.addresses = [*pending, *(row for row in rows if row["pool"] == pool.name)]
-    services.update(row["users"][0]["name"] for row in pending)
-    report.findings += [
-        problem
-        for problem in map(ClusterProblem.of, check["problems"])
-        if pool.name in (problem.subject, *_POOL_NAME.findall(problem.summary))
-        or services.intersection(problem.services)
-        or mentions(problem, served)
-    ]
+    concerns = Concerns([pool.name], services.union(it.service for it in waits))
+    report.findings += [it for it in checked.problems if concerns.include(it) or _is_inside(pool, it)]
+
+
+def _is_waiting_for(pool: Pool, wait: Wait) -> bool:
+    return pool.name in wait.pools or any(pool_with([pool], address) for address in wait.addresses)
+
+
+def _is_inside(pool: Pool, problem: ClusterProblem) -> bool:
+    """Returns whether a finding concerns an address of a pool, or keeps the pool from serving any Service."""
+    if problem.kind == CONTROLLER_DOWN:
+        return pool.holds_services
+    return any(pool_with([pool], address) for address in (problem.subject, *problem.addresses))
 
 
 def _serves(pool: Pool) -> str:
@@ -110,29 +107,9 @@ def _texts(value: object) -> list[str]:
 
 
 def _access(pool: Pool) -> str:
-    """Returns who may use a pool, in the terms of `core.access`."""
     if pool.is_derived or (pool.label(MANAGED_BY_LABEL) in _GENERATED and not pool.services):
-        anybody = "any client whose range is in it"
-    else:
-        anybody = "any Service" if pool.services else "any client"
-        if not (pool.pods or pool.is_opt_in):
-            anybody += " (pods only on request)"
-    selected = " and ".join(
-        f"{noun} with {selector}"
-        for key, noun in _SELECTORS.items()
-        # `BY_NAME_LABEL` stands for `manual`.
-        if (selector := getattr(pool, key)) not in ("", BY_NAME_LABEL)
-    )
-    is_manual = (pool.manual and "range" not in anybody) or pool.service_selector == BY_NAME_LABEL
-    if selected and pool.restricted:
-        return f"only {selected} (restricted)" + (", on request (manual)" if is_manual else "")
-    if pool.namespace_selector:
-        anybody += f" in namespaces with {pool.namespace_selector}"
-        if not (pool.node_selector or pool.pod_selector or pool.service_selector.replace(BY_NAME_LABEL, "")):
-            selected = ""
-    if is_manual:
-        return f"{anybody}, but only on request (manual)"
-    return f"{selected} automatically, and {anybody} on request" if selected else anybody
+        return "any client whose range is in it"
+    return describe_access(pool)
 
 
 def _usage(counts: responses.ClusterPool) -> str:
@@ -142,7 +119,8 @@ def _usage(counts: responses.ClusterPool) -> str:
         "unreachable": counts["unreachable"],
     }
     figures = {"used": counts["used"], "free": counts["free"]} | {k: n for k, n in extra.items() if n}
-    return ", ".join(f"{short_count(count)} {name}" for name, count in figures.items())
+    text = ", ".join(f"{short_count(count)} {name}" for name, count in figures.items())
+    return f"at least {text}" if counts["unreachable"] else text
 
 
 async def _first_allocations(
@@ -161,17 +139,3 @@ async def _first_allocations(
             allocations += await report.holders.listing(query)
             start, size = window.stop, 2 * size
     return allocations
-
-
-def _pending_rows(
-    pool: Pool, pools: Sequence[Pool], findings: Sequence[responses.ClusterProblem], served: set[str]
-) -> Iterator[responses.AddressUse]:
-    """Yields the pending Services, except those whose reason names only other `pools` or their addresses."""
-    for finding in findings:
-        if finding["kind"] not in (PENDING, CONTROLLER_DOWN):
-            continue
-        why = finding["summary"].partition(" no address: ")[2] or finding["summary"]
-        named = {*_POOL_NAME.findall(why), *(pool_with(pools, word) for word in words_in(why))}
-        if pool.name in named or named.isdisjoint(other.name for other in pools):
-            for name in sorted(set(finding["services"]) - served):
-                yield new_row(None, [User("service", name)], why.removesuffix("."))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from heapq import nsmallest
@@ -12,24 +11,31 @@ from typing import TypeVar
 from ring.address import parse_address, parse_range
 from weaveipam.client import responses
 from weaveipam.client.cluster_problems import ClusterProblem
-from weaveipam.client.documents import UNKNOWN, is_unknown
 from weaveipam.client.silent_members import names_of
-from weaveipam.core.protocol.finding_kinds import classify
-from weaveipam.core.protocol.findings import NOT_READY, Problem
+from weaveipam.core.protocol.findings import NOT_READY
 from weaveipam.core.protocol.keys import IDLE_NAME_PREFIX, User, interface_of
 from weaveipam.core.protocol.requests.history import GetHistory, History
 from weaveipam.core.protocol.requests.network import Inspection
-from weaveipam.core.protocol.requests.remote import GetReport, MemberReport
 from weaveipam.core.protocol.requests.status import GetMembers, GetServicePools, MemberList, ServicePools
-from weaveipam.core.protocol.values import DEFAULT_NETWORK, INTERFACE_LABEL, MANAGED_BY_SERVICES, Pool
+from weaveipam.core.protocol.values import (
+    DEFAULT_NETWORK,
+    INTERFACE_LABEL,
+    MANAGED_BY_SERVICES,
+    MemberState,
+    Pool,
+)
 from weaveipam.core.protocol.wording import NAMED_MAX
 from weaveipam.daemon.documents import allocation_document, time_text
+from weaveipam.daemon.kubernetes.check.cluster_scan import UNCHECKED
+from weaveipam.daemon.kubernetes.check.nodes import DAEMON_MISSING
 from weaveipam.daemon.kubernetes.services.model import ServedAddress
 from weaveipam.daemon.kubernetes.workloads import WorkloadReader
+from weaveipam.daemon.paging import in_chunks, yield_to_clients
+from weaveipam.daemon.queries.describe.relevance import Concerns
 from weaveipam.daemon.queries.history import find_gaps
 from weaveipam.daemon.queries.holders import Holders, user_in, user_named
-from weaveipam.daemon.queries.refusals import NodeRefusalError, expect_response
-from weaveipam.daemon.queries.reports import check_cluster
+from weaveipam.daemon.queries.refusals import expect_response
+from weaveipam.daemon.queries.reports import Checked, check_cluster
 from weaveipam.daemon.queries.sources import Sources
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import ApiError
@@ -41,8 +47,10 @@ ROWS_MAX = 20
 EARLIER_MAX = 3
 """The length of a shortened list of earlier allocations."""
 KUBERNETES_TIMEOUT_S = 5.0
-"""Seconds to wait for the API server. That includes the time to confirm that the controller is down."""
-_WORD = re.compile(r"[\w./:-]*\w")
+"""Seconds to wait for the API server."""
+HOLDING_S = 60.0
+"""Seconds for which a node's kernel keeps its Service addresses without a daemon."""
+_ROWS_PER_TURN = 200
 
 
 class Report:
@@ -129,11 +137,14 @@ class Report:
         allocations = [*allocations]
         served = await self.holders.served(allocations) | (served or {})
         pools = await self.service_pools() if served else ()
-        rows = {
-            (DEFAULT_NETWORK, address): _service_row(address, entry, pool_with(pools, address))
-            for address, entry in served.items()
-        }
-        for allocation in allocations:
+        rows: dict[tuple[str, str], responses.AddressUse] = {}
+        async for chunk in in_chunks([*served.items()], _ROWS_PER_TURN):
+            for text, entry in chunk:
+                row = _service_row(text, await self._with_absent_holder(entry), pool_with(pools, text))
+                rows[DEFAULT_NETWORK, text] = row
+        for count, allocation in enumerate(allocations, 1):
+            if count % _ROWS_PER_TURN == 0:
+                await yield_to_clients()
             for address in allocation["addresses"]:
                 place = allocation["network"], address["range"]
                 row = rows.get(place) or await self._allocation_row(allocation, address["range"])
@@ -195,54 +206,50 @@ class Report:
             if query.address is None or contains(address["range"], query.address)
         ]
 
-    async def check_cluster(self) -> responses.ClusterCheck:
-        """Returns the problems of the whole cluster. Its cost grows with the cluster."""
-        wait_s = self.holders.wait_s
-        check = await check_cluster(self.sources, Inspection(), wait_s, rescans=not self._is_cached)
-        self.holders.note_unanswered(check["unanswered"])
-        unchecked = (it for it in check["problems"] if it["kind"] == "kubernetes-unchecked")
-        self.missing += [problem["summary"] for problem in unchecked]
-        return check
+    async def check_cluster(self, only_services: Collection[str] | None = None) -> Checked:
+        """Returns the problems that `check --all` reports. With `only_services`, it is quick."""
+        checked = await check_cluster(
+            self.sources,
+            Inspection(),
+            self.holders.wait_s,
+            rescans=not self._is_cached,
+            only_services=only_services,
+        )
+        self.holders.note_unanswered(checked.document["unanswered"])
+        self.missing += [problem.summary for problem in checked.problems if problem.kind == UNCHECKED]
+        return checked
 
-    async def add_findings_of_nodes(self, name: str, *others: str, audits: bool) -> None:
-        """
-        Adds the findings that mention the subject, or that affect all traffic of its nodes.
+    async def add_findings(self, concerns: Concerns) -> Checked:
+        """Adds the findings about some things, about the rows' addresses and users, and about their nodes."""
+        users = [user for row in self.addresses for user in row["users"]]
+        concerns = Concerns(
+            concerns.pools,
+            {*concerns.services, *(user["name"] for user in users if user["kind"] == "service")},
+            {*concerns.pods, *(user["name"] for user in users if user["kind"] == "pod")},
+            {*concerns.addresses, *(row["address"] for row in self.addresses if row["address"])},
+            {*concerns.hosts, *(node for row in self.addresses for node in row["nodes"])},
+        )
+        checked = await self.check_cluster(sorted(concerns.services)[:ROWS_MAX])
+        self.findings += filter(concerns.include, checked.problems)
+        return checked
 
-        Only the nodes in `addresses` and the `others` are asked. With `audits`, they also check their
-        allocations, which takes longer the more they have.
-        """
-        names = {name, *(row["address"] or "" for row in self.addresses)}
-        query = GetReport(check=audits, inspection=Inspection())
-        own_nodes = [node for row in self.addresses for node in row["nodes"]]
-        nodes = dict.fromkeys((*own_nodes, *others))
-        found: dict[Problem, list[str]] = {}
-        for node, problems in zip(
-            nodes, await asyncio.gather(*(self._problems_of(node, query) for node in nodes)), strict=True
-        ):
-            for problem in problems:
-                is_outage = classify(problem.kind)[:2] == ("network", "critical") and not problem.subject
-                if (node in own_nodes and (is_outage or problem.kind == NOT_READY)) or mentions(
-                    problem, names
-                ):
-                    found.setdefault(problem, []).append(node)
-        self.findings += [
-            ClusterProblem(it.kind, it.detail, it.subject, it.causes, it.advice, tuple(affected))
-            for it, affected in found.items()
-        ]
+    def silent_nodes(self) -> set[str]:
+        """Returns the nodes that have no working daemon, according to the queries and findings so far."""
+        silent = {member["name"] for member in self.holders.unanswered if not member["earlier"]}
+        return silent.union(*(it.nodes for it in self.findings if it.kind in (NOT_READY, DAEMON_MISSING)))
 
-    async def _problems_of(self, node: str, query: GetReport) -> Sequence[Problem]:
-        try:
-            replies = await self.holders.ask(query, [node])
-        except NodeRefusalError:
-            return ()  # the node has no daemon
-        for report in (member.response for member in replies.responses):
-            if isinstance(report, MemberReport):
-                return report.problems or (report.network.findings if report.network else ())
-        return ()
-
-    def add_finding(self, finding: ClusterProblem) -> None:
-        """Adds a finding of this daemon, unless it is acknowledged."""
-        self.findings += self.sources.findings.unacknowledged([finding])
+    async def _with_absent_holder(self, served: ServedAddress) -> ServedAddress:
+        """Marks an address as unknown while it may stay on a node whose daemon has just stopped."""
+        if not served.absent_holders or served.reason != "NoNode":
+            return served
+        for member in (await expect_response(self.ask, GetMembers(), MemberList)).members:
+            is_recent = member.state is not MemberState.ALIVE and member.seconds_in_state < HOLDING_S
+            if is_recent and member.peer.name in served.absent_holders:
+                why = (
+                    f"the daemon on {member.peer.name} is down, and that node may keep it for up to a minute"
+                )
+                return served._replace(why=why, is_unknown=True)
+        return served
 
 
 def new_row(address: str | None, users: Iterable[User], why: str = "") -> responses.AddressUse:
@@ -265,12 +272,10 @@ def new_row(address: str | None, users: Iterable[User], why: str = "") -> respon
 
 def _service_row(address: str, served: ServedAddress, pool: str | None) -> responses.AddressUse:
     state = "unannounced" if served.reason or not served.nodes else "announced"
-    if is_unknown(served.why):
+    if served.is_unknown:
         state = "unknown"
     return {
-        **new_row(
-            address, [User("service", name) for name in served.services], served.why.removeprefix(UNKNOWN)
-        ),
+        **new_row(address, [User("service", name) for name in served.services], served.why),
         "pool": pool,
         "state": "in-use" if served.mode == "none" else state,
         # These lists are always short, because 1,000 nodes can each announce 2,000 addresses.
@@ -288,17 +293,6 @@ def pool_with(pools: Iterable[Pool], text: str) -> str | None:
         address = parse_address(text)
         return next((pool.name for pool in pools if pool.range_with(*address)), None)
     return None
-
-
-def words_in(text: str) -> list[str]:
-    """Splits a sentence into words, names and addresses."""
-    return _WORD.findall(text)
-
-
-def mentions(problem: Problem, names: Collection[str]) -> bool:
-    """Returns whether a finding is about one of these addresses, or names with a namespace."""
-    words = {problem.subject, *(word for word in words_in(problem.summary) if not word.isalpha())}
-    return any(word and word in names for word in words)
 
 
 def _subject(user: User) -> responses.Thing:

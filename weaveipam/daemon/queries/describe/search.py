@@ -11,6 +11,7 @@ from ring.address import format_address
 from weaveipam.client import responses
 from weaveipam.client.documents import KIND_SPELLINGS, SUBJECT_KINDS
 from weaveipam.client.silent_members import names_of
+from weaveipam.config.pool_origin import pool_name_of_nad
 from weaveipam.core.protocol.keys import User
 from weaveipam.core.protocol.name_pools import is_automatic_name
 from weaveipam.core.protocol.requests import Reason, Refusal
@@ -21,7 +22,7 @@ from weaveipam.core.protocol.requests.status import GetMembers, MemberList, Memb
 from weaveipam.core.protocol.wording import did_you_mean
 from weaveipam.daemon.queries.describe import users
 from weaveipam.daemon.queries.describe.addresses import describe_address
-from weaveipam.daemon.queries.describe.nodes import describe_node
+from weaveipam.daemon.queries.describe.nodes import describe_node, findings_of_node
 from weaveipam.daemon.queries.describe.pools import describe_pool
 from weaveipam.daemon.queries.describe.report import Report
 from weaveipam.daemon.queries.history import parse_logged_address
@@ -32,6 +33,8 @@ from weaveipam.errors import RequestError
 _Found: TypeAlias = dict[User, list[responses.Allocation]]
 """The things that match a name, each with its allocations if the search has read them."""
 _WORKLOADS = ("service", "pod")
+_ID_CHARACTERS_MIN = 8
+_NEW_POOL = "A WeavePool that was just rejected appears only in `kubectl get weavepools -o wide`."
 _NOT_A_RANGE = "This describes one address, not a range. For a pool, run `weaveipam describe pool NAME`."
 
 
@@ -54,7 +57,8 @@ async def _describe_name(report: Report, name: str, kinds: Collection[str]) -> r
         found, known = {User(min(kinds), name): []}, []  # this needs no search
     else:
         known = await _pools_and_nodes(report, name, kinds)
-        found = {it: [] for it in known if it.name == name} | await _find_users(report, name, kinds)
+        names = {name, _pool_name(name)}
+        found = {it: [] for it in known if it.name in names} | await _find_users(report, name, kinds)
     if not found:
         similar = await _find_similar(report, name, kinds, known)
         found = await _find_closest(report, name, kinds, similar)
@@ -63,6 +67,8 @@ async def _describe_name(report: Report, name: str, kinds: Collection[str]) -> r
         if not found and rest and len(kinds) > 1 and prefix in KIND_SPELLINGS:
             report.missing.clear()  # those notes were about the search for the whole text
             return await describe(report, rest, KIND_SPELLINGS[prefix])
+        if not found and (subject := await _describe_from_findings(report, name, kinds)):
+            return report.document(subject)
         if not found and similar:
             return report.document(None, sorted(similar))
     if len(found) > 1:
@@ -71,6 +77,28 @@ async def _describe_name(report: Report, name: str, kinds: Collection[str]) -> r
         if await _describe_subject(report, subject, allocations):
             return report.document(subject)
     raise NodeRefusalError(Refusal(Reason.NOT_FOUND, _not_found(report, name, kinds, known)))
+
+
+def _pool_name(name: str) -> str:
+    """Returns the name of the pool that a name can refer to, which may be a NetworkAttachmentDefinition's."""
+    namespace, is_nad, nad = name.partition("/")
+    return pool_name_of_nad(namespace, nad) if is_nad else name
+
+
+async def _describe_from_findings(report: Report, name: str, kinds: Collection[str]) -> User | None:
+    """Describes a pool or a node that Kubernetes has but the cluster lacks. Returns it, if there is one."""
+    if report.sources.workloads is None or {"pool", "node"}.isdisjoint(kinds):
+        return None
+    problems = (await report.check_cluster(())).problems
+    if "pool" in kinds and (found := [it for it in problems if _pool_name(name) in it.pools]):
+        report.say("State", "not created, so it serves no client")
+        report.findings += found
+        return User("pool", name)
+    if "node" in kinds and (found := findings_of_node(name, problems)):
+        report.say("Daemon", "not a member of the cluster")
+        report.findings += found
+        return User("node", name)
+    return None
 
 
 async def _describe_subject(report: Report, subject: User, allocations: list[responses.Allocation]) -> bool:
@@ -89,7 +117,7 @@ async def _describe_subject(report: Report, subject: User, allocations: list[res
             if member := (await _read_members(report))[subject.name]:
                 await describe_node(report, member)
             else:
-                report.say("State", "removed from the cluster")
+                report.say("Daemon", "removed from the cluster")
             return True
     return await users.describe_other(report, subject, allocations)
 
@@ -139,10 +167,17 @@ async def _find_similar(report: Report, text: str, kinds: Collection[str], known
     if not set(USER_KINDS).isdisjoint(kinds):
         peers, unanswered = await holders.members.choose_peers(None, everywhere=True)
         holders.note_unanswered(unanswered)
-        for allocation in await holders.listing(GetAllocations(), peers, partial(contains_text, text=text)):
+        for allocation in await holders.listing(GetAllocations(), peers, partial(_resembles, text=text)):
             if (user := user_in(allocation)).kind in kinds:
                 found.setdefault(user, []).append(allocation)
     return {it: [] for it in known if text.casefold() in it.name.casefold()} | found
+
+
+def _resembles(allocation: responses.Allocation, text: str) -> bool:
+    """Returns whether an allocation contains a text, except by chance in a container's ID."""
+    if len(text) < _ID_CHARACTERS_MIN and user_in(allocation).kind == "pod":
+        allocation = {**allocation, "key": user_in(allocation).name, "labels": {}}
+    return contains_text(allocation, text)
 
 
 async def _find_closest(report: Report, name: str, kinds: Collection[str], similar: _Found) -> _Found:
@@ -160,6 +195,8 @@ async def _find_closest(report: Report, name: str, kinds: Collection[str], simil
 def _not_found(report: Report, name: str, kinds: Collection[str], known: Collection[User]) -> str:
     what = "nothing is" if len(kinds) > 1 else f"no {min(kinds).replace('service', 'Service')} is"
     detail = f"{what} named {name}.{did_you_mean(name, (it.name for it in known))}"
+    if report.sources.workloads and [*kinds] == ["pool"]:
+        detail += f" {_NEW_POOL}"
     if unanswered := report.holders.unanswered:
         detail += f" It may be unknown only because there is no response from {names_of(unanswered)}."
     return " ".join((detail, *dict.fromkeys(report.missing)))

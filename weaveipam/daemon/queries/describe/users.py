@@ -2,22 +2,29 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection, Mapping, Sequence
+
 from ring.address import format_address
 from ring.ring import Peer
 from weaveipam.client import responses
 from weaveipam.client.silent_members import short_time
+from weaveipam.core.protocol.findings import POOL_FULL, SERVICE_UNANNOUNCED
 from weaveipam.core.protocol.keys import User, idle_name_key
 from weaveipam.core.protocol.requests.allocation import GetAllocations
 from weaveipam.core.protocol.requests.history import GetHistory
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.wording import listed
-from weaveipam.daemon.kubernetes.workloads import Workload
+from weaveipam.daemon.kubernetes.check.sandboxes import POD_REJECTED, POD_STUCK
+from weaveipam.daemon.kubernetes.check.services import CONTROLLER_DOWN, PENDING
+from weaveipam.daemon.kubernetes.services.model import ServedAddress
+from weaveipam.daemon.kubernetes.workloads import Endpoint, Workload
+from weaveipam.daemon.queries.describe.relevance import Concerns, is_daemon_down
 from weaveipam.daemon.queries.describe.report import Report
 from weaveipam.daemon.queries.holders import user_in
 from weaveipam.daemon.queries.refusals import NodeRefusalError, expect_response
+from weaveipam.kube.service_messages import Tenure
 
-_NO_ENDPOINTS = "no endpoint is ready"
-_CHECK_NODES = "Run `weaveipam check --all` to see what keeps the nodes from announcing it."
+_SEE_FINDINGS = "Resolve the problems below."
 
 
 async def describe_service(report: Report, name: str) -> bool:
@@ -31,29 +38,76 @@ async def describe_service(report: Report, name: str) -> bool:
         allocations = await holders.at(service.addresses or served)
     report.addresses = await report.rows(allocations, served)
     if not report.addresses:
+        if service and service.waiting_s is not None:
+            service = await _with_reason_of_wait(report, name, service)
         return await _describe_without_address(report, User("service", name), service)
     sharers = {user["name"]: None for row in report.addresses for user in row["users"]}
     report.say("Shared with", report.join([other for other in sharers if other != name]))
-    explain_outage(report)
-    if service and service.warning:
-        report.add_finding(service.warning)
-    await report.add_findings_of_nodes(name, audits=False)
+    await explain_serving(report, served, service)
     return True
 
 
-def explain_outage(report: Report) -> None:
-    """Adds the reason and the fix if no node serves one of the addresses."""
+async def _with_reason_of_wait(report: Report, name: str, service: Workload) -> Workload:
+    """Adds the findings about a pending Service, and returns the Service with the controller's reason."""
+    checked = await report.add_findings(Concerns(services=[name]))
+    report.findings = [it for it in report.findings if it.kind not in (PENDING, CONTROLLER_DOWN)]
+    for wait in checked.waits:
+        # The finding about a full pool knows where that pool is defined.
+        fix = _SEE_FINDINGS if any(it.kind == POOL_FULL for it in report.findings) else wait.advice
+        return service._replace(reason=f"{wait.why[:1].upper()}{wait.why[1:]}.", fix=fix)
+    return service
+
+
+async def explain_serving(
+    report: Report, served: Mapping[str, ServedAddress], service: Workload | None
+) -> None:
+    """Adds a Service's endpoints, its last move, its findings, and the reason if clients cannot reach it."""
+    endpoints = service.endpoints if service else ()
+    ready = {node for entry in served.values() for node in entry.endpoints}
+    hosts = ready.union(it.node for it in endpoints) - {""}
+    await report.add_findings(Concerns(hosts=hosts))
+    silent = hosts & report.silent_nodes()
+    report.say("Endpoints", _describe_endpoints(endpoints, silent))
     for row in report.addresses:
-        if row["state"] != "unannounced":
-            continue
-        why, _, fix = row["why"].partition(". ")
-        if why == _NO_ENDPOINTS:
-            namespace, _, name = row["users"][0]["name"].partition("/")
-            command = f"kubectl -n {namespace} describe service {name}"
-            fix = f"Start the Service's pods, or correct its selector: `{command}`"
-        report.say("Reason", f"Clients cannot reach {row['address']}: {why}.")
-        report.say("Fix", f"{fix}." if fix else _CHECK_NODES)
-        return
+        for tenure in service.tenures if service else ():
+            # The condition lags behind the election by some seconds.
+            if tenure.address == row["address"] and [*filter(None, [tenure.node])] == row["nodes"]:
+                report.say("Since", _describe_tenure(tenure, is_only=len(report.addresses) == 1))
+    outage = next((row for row in report.addresses if row["state"] == "unannounced"), None)
+    if outage:
+        report.findings = [it for it in report.findings if it.kind != SERVICE_UNANNOUNCED]
+        report.say("Reason", f"Clients cannot reach {outage['address']}: {outage['why']}.")
+        is_idle = (entry := served.get(outage["address"] or "")) and entry.reason == "NoEndpoints"
+        if hosts and silent == hosts:
+            report.say("Fix", f"Its pods are on {listed(sorted(hosts))}. {_SEE_FINDINGS}")
+        elif is_idle:
+            report.say("Fix", _advise_on_pods(outage["users"][0]["name"], has_pods=bool(endpoints)))
+    elif ready and ready <= silent:
+        why = f"All its ready endpoints are on {listed(sorted(ready))}, where no daemon responds"
+        report.say("Reason", f"{why}. Clients cannot reach it if the host is down too.")
+
+
+def _describe_endpoints(endpoints: Sequence[Endpoint], silent: Collection[str]) -> str:
+    parts = []
+    for state, is_ready in (("ready", True), ("not ready", False)):
+        if matching := [it for it in endpoints if it.is_ready == is_ready]:
+            nodes = sorted({it.node for it in matching} - {""}, key=lambda node: (node not in silent, node))
+            places = listed([f"{node} (not responding)" if node in silent else node for node in nodes])
+            parts.append(f"{len(matching)} {state}" + (f" on {places}" if places else ""))
+    return "; ".join(parts)
+
+
+def _describe_tenure(tenure: Tenure, *, is_only: bool) -> str:
+    text = tenure.since if is_only else f"{tenure.since} ({tenure.address})"
+    return f"{text}. It last left {tenure.previous}, because {tenure.why}." if tenure.previous else text
+
+
+def _advise_on_pods(service: str, *, has_pods: bool) -> str:
+    namespace, _, name = service.partition("/")
+    if has_pods:
+        return f"See why the Service's pods are not ready: `kubectl -n {namespace} get pods -o wide`."
+    command = f"kubectl -n {namespace} describe service {name}"
+    return f"Start the Service's pods, or correct its selector: `{command}`."
 
 
 async def describe_pod(report: Report, name: str) -> bool:
@@ -68,12 +122,22 @@ async def describe_pod(report: Report, name: str) -> bool:
         allocations = await holders.listing(GetAllocations(key=idle_name_key(name)))
     report.addresses = await report.rows(allocations)
     await _note_assignments(report, name, pod)
+    if pod or report.addresses:
+        pod = await _add_findings_of_pod(report, name, pod)
     if all(row["state"] == "kept" for row in report.addresses):
         return await _describe_without_address(report, User("pod", name), pod) or bool(report.addresses)
     if pod and pod.fix:  # one of its networks has failed
         _explain(report, pod)
-    await report.add_findings_of_nodes(name, audits=True)
     return True
+
+
+async def _add_findings_of_pod(report: Report, name: str, pod: Workload | None) -> Workload | None:
+    """Adds the findings about a pod and its node. Returns the pod with the fix that follows from them."""
+    await report.add_findings(Concerns(pods=[name], hosts=[pod.node] if pod else ()))
+    if pod is None or pod.waiting_s is None:
+        return pod
+    report.findings = [it for it in report.findings if it.kind not in (POD_STUCK, POD_REJECTED)]
+    return pod._replace(fix=_SEE_FINDINGS) if any(map(is_daemon_down, report.findings)) else pod
 
 
 async def _allocations_of_pod(report: Report, name: str, pod: Workload) -> list[responses.Allocation]:
@@ -111,7 +175,7 @@ async def describe_other(report: Report, user: User, allocations: list[responses
     for allocation in allocations:
         address = f" ({allocation['addresses'][0]['range']})" if len(allocations) > 1 else ""
         report.say("Expires", allocation["expires_at"] + address if allocation["expires_at"] else "")
-    await report.add_findings_of_nodes(user.name, audits=True)
+    await report.add_findings(Concerns())
     return True
 
 

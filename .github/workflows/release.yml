@@ -1,5 +1,6 @@
 # Publishes a release when its tag is pushed. After all tests pass, it pushes the image, publishes the files
-# that refer to the image, and finally pushes the chart.
+# that refer to the image, and finally pushes the chart. The image and the chart are signed with the identity of
+# this workflow, which is why their jobs have `id-token: write`.
 # A manual run is a rehearsal: it runs the same tests and builds, and publishes nothing.
 name: release
 
@@ -34,6 +35,7 @@ jobs:
     permissions:
       contents: read
       packages: write
+      id-token: write
     outputs:
       image: ${{ steps.name.outputs.image }}
       tag: ${{ steps.name.outputs.tag }}
@@ -62,17 +64,25 @@ jobs:
           registry: ghcr.io
           username: ${{ github.actor }}
           password: ${{ secrets.GITHUB_TOKEN }}
+      - uses: sigstore/cosign-installer@881c63bd87e38389154debd8331404ce7ca8a3ab # v4.1.4
       - uses: docker/build-push-action@53b7df96c91f9c12dcc8a07bcb9ccacbed38856a # v7.3.0
+        id: build
         with:
           context: .
           file: deploy/Dockerfile
           platforms: linux/amd64,linux/arm64
           push: ${{ github.event_name == 'push' }}
+          sbom: true
           tags: ${{ steps.name.outputs.image }}
           labels: |
             org.opencontainers.image.source=${{ github.server_url }}/${{ github.repository }}
             org.opencontainers.image.revision=${{ github.sha }}
             org.opencontainers.image.version=${{ steps.name.outputs.tag }}
+      - name: Sign the image
+        if: github.event_name == 'push'
+        env:
+          IMAGE: ${{ steps.name.outputs.image }}@${{ steps.build.outputs.digest }}
+        run: cosign sign --yes "$IMAGE"
 
   files:
     needs: image
@@ -119,13 +129,19 @@ jobs:
     permissions:
       contents: read
       packages: write
+      id-token: write
     steps:
+      - uses: sigstore/cosign-installer@881c63bd87e38389154debd8331404ce7ca8a3ab # v4.1.4
       # The chart goes under `charts/`, because its name and tag would otherwise collide with the image's.
-      - name: Push the chart of the release
+      - name: Push and sign the chart of the release
+        shell: bash # for `pipefail`
         env:
           GH_TOKEN: ${{ secrets.GITHUB_TOKEN }}
         run: |
           chart="weaveipam-${GITHUB_REF_NAME#v}.tgz"
           gh release download "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --pattern "$chart"
           helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
-          helm push "$chart" "oci://ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts"
+          cosign login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
+          charts="ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts"
+          helm push "$chart" "oci://$charts" 2>&1 | tee pushed.txt
+          cosign sign --yes "$charts/weaveipam@$(sed -n 's/^Digest: //p' pushed.txt)"

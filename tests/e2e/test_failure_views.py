@@ -8,7 +8,6 @@ A failed reload of FRR is in tests/daemon/kubernetes/bgp, because it needs FRR-K
 from __future__ import annotations
 
 import asyncio
-import subprocess
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from functools import partial
 from typing import Any, NamedTuple
@@ -17,6 +16,7 @@ import pytest
 
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.announcing_cluster import AnnouncingCluster
+from simulations.testbeds.hosts.place import GOSSIP_PORT
 from simulations.testbeds.installation import NAMESPACE
 from support.client_kinds import NAMED, TENANT, Lot, Request
 from support.described_world import WAIT_S, World, running_world, three_nodes
@@ -176,12 +176,9 @@ def firewall(action: str) -> Step:
     """Inserts or deletes the rules that close the gossip port of node-3."""
 
     def run(world: World) -> None:
-        port = str(world.cluster.daemons["node-3"].ask("GET", "/v1/status")["endpoint"].rpartition(":")[2])
         for protocol in ("tcp", "udp"):
-            rule = f"iptables -w -t raw {action} PREROUTING -p {protocol} --dport {port} -j DROP"
-            subprocess.run(
-                ["ip", "netns", "exec", world.cluster.host_of("node-3"), *rule.split()], check=True
-            )
+            rule = f"PREROUTING -p {protocol} --dport {GOSSIP_PORT} -j DROP"
+            world.cluster.iptables("node-3", f"-t raw {action} {rule}")
 
     return lambda world: asyncio.to_thread(run, world)
 

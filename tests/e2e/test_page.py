@@ -350,7 +350,8 @@ async def test_what_is_not_known_does_not_look_known(page: Page, tmp_path: Path)
         cluster.daemons["c"].ask("POST", "/v1/allocations", {"key": "k", "address": "10.32.0.240"})
         await page.open(url)
         await page.wait_text("healthy", "#verdict")
-        assert (pid := cluster.daemons["a"].pid)
+        pid = cluster.daemons["a"].pid
+        assert pid is not None
         os.kill(pid, signal.SIGSTOP)
         try:
             await page.wait_text("last known state at", "#asked")

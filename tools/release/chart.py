@@ -26,7 +26,8 @@ def package(helm: str, image: Image, directory: Path, download_url: str = "", so
     Writes `weaveipam-VERSION.tgz` into a directory.
 
     The chart's README installs that file from `download_url`, or else from the current directory. Its links
-    point to the source files under `source_url`, or else become plain paths.
+    point to the source files under `source_url`, or else become plain paths. That URL also gives the chart
+    the home page that Artifact Hub shows.
 
     Raises:
         subprocess.CalledProcessError: Helm has failed, and has printed the reason.
@@ -39,6 +40,9 @@ def package(helm: str, image: Image, directory: Path, download_url: str = "", so
         shutil.copy(values, copy / "manifests" / "defaults.yaml")
         readme = copy / "README.md"
         readme.write_text(_resolve_links(_adapt_readme(readme.read_text(), image, download_url), source_url))
+        if source_url:
+            with (copy / "Chart.yaml").open("a") as metadata:
+                yaml.safe_dump({"home": f"{source_url.rstrip('/')}/README.md"}, metadata)
         command = [helm, "package", str(copy), "--destination", str(directory)]
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)  # noqa: S603 - run without a shell
 

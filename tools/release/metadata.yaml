@@ -35,3 +35,6 @@ releaseSeries:
   - major: 0
     minor: 12
     contract: v1beta2
+  - major: 0
+    minor: 13
+    contract: v1beta2

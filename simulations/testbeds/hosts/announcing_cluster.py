@@ -190,8 +190,12 @@ class AnnouncingCluster(PodCluster):
 
     def drop_ip(self, name: str) -> None:
         """Makes a node drop all IPv4 packets from the segment. The node still responds to ARP."""
-        rule = f"-w -t raw -I PREROUTING -i {UPLINK} -j DROP"
-        subprocess.run(["ip", "netns", "exec", self._hosts[name], "iptables", *rule.split()], check=True)
+        self.iptables(name, f"-t raw -I PREROUTING -i {UPLINK} -j DROP")
+
+    def iptables(self, name: str, words: str) -> None:
+        """Runs iptables on a node."""
+        command = ["ip", "netns", "exec", self._hosts[name], "iptables", "-w", *words.split()]
+        subprocess.run(command, check=True)
 
     def callers(self, addresses: Sequence[str], pause_s: float = PAUSE_S) -> Callers:
         """Starts sending continuous traffic from the client host to the given Service addresses."""

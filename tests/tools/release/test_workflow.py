@@ -45,7 +45,7 @@ def test_each_job_has_the_least_rights() -> None:
 
     assert {} == workflow()["permissions"]
     assert (
-        {"contents": "read", "packages": "write"}
+        {"contents": "read", "packages": "write", "id-token": "write"}
         == jobs["image"]["permissions"]
         == jobs["chart"]["permissions"]
     )
@@ -75,10 +75,12 @@ def test_a_rehearsal_skips_only_the_publishing() -> None:
     pushed = "github.event_name == 'push'"
     jobs = workflow()["jobs"]
 
-    assert f"${{{{ {pushed} }}}}" == jobs["image"]["steps"][-1]["with"]["push"]
+    *_, build, _sign = jobs["image"]["steps"]
+    assert f"${{{{ {pushed} }}}}" == build["with"]["push"]
     assert {"chart": pushed} == {name: job["if"] for name, job in jobs.items() if "if" in job}
     for step in jobs["image"]["steps"] + jobs["files"]["steps"]:
-        assert ("GH_TOKEN" in step.get("env", {})) == (step.get("if") == pushed), step
+        publishes = "GH_TOKEN" in step.get("env", {}) or "cosign sign" in step.get("run", "")
+        assert publishes == (step.get("if") == pushed), step
 
 
 @pytest.mark.parametrize("ref", ["main", f"v{__version__}", __version__, f"v{__version__}-rc1", "v0.1.0"])

@@ -162,7 +162,7 @@ subjects:
     name: weaveipam
     namespace: kube-system
 ---
-# For people, not for the daemons. Nothing is bound to it: see docs/kubernetes/security.md.
+# For people, not for the daemons. Nothing is bound to it: see docs/shared-cluster.md.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

@@ -91,7 +91,7 @@ def service_address(cluster: AnnouncingCluster, name: str) -> str:
 
 
 def test_the_survivor_serves_every_kind_of_client(cluster: AnnouncingCluster) -> None:
-    """Ordinary pods start without the API server. With it, so do pods of all pools, and new Services."""
+    """Static pods start without the API server. With it, so do pods of all pools, and new Services."""
     survivor, kubelet = cluster.daemons["node-2"], Kubelet(cluster, "node-2")
     for name, (_, *flags) in POOLS.items():
         run(survivor, "pool", "create", name, *flags)
@@ -111,7 +111,7 @@ def test_the_survivor_serves_every_kind_of_client(cluster: AnnouncingCluster) ->
 
     cluster.has_api_server = False
     boot(survivor)
-    assert kubelet.call("ADD", "ordinary", "1").startswith("10.32.")
+    assert kubelet.call("ADD", "static", uuid.uuid4().hex).startswith("10.32.")
     assert not is_confirmed(survivor)
     assert "weaveipam confirm-disk" in survivor.run("check").stdout
     cluster.wait(lambda: cluster.holders(old_service) == ["node-2"], "node-2 announces the old Service")

@@ -179,11 +179,12 @@ def test_every_daemon_is_checked(trio: Cluster) -> None:
         problem["nodes"] for problem in json.loads(checked.stdout) if problem["kind"] == "no-answer"
     ]
 
-    def reporters_of_absent_owners() -> list[list[str]]:
-        problems = json.loads(run(trio, "a", "check", "--all", "-o", "json").stdout)
-        return [problem["nodes"] for problem in problems if problem["kind"] == "owner-away"]
-
-    trio.daemons["a"].wait(lambda: [["a", "b"]] == reporters_of_absent_owners(), "reporting owner-away")
+    for name in "ab":
+        trio.daemons[name].wait(
+            lambda name=name: "owner-away" in run(trio, name, "check").stdout, "owner-away"
+        )
+    problems = json.loads(run(trio, "a", "check", "--all", "-o", "json").stdout)
+    assert [("no-answer", ["c"])] == [(problem["kind"], problem["nodes"]) for problem in problems]
     # The removal claims that this host is gone, but it is not. When it returns, two pods have the address.
     run(trio, "a", "peer", "remove", "c")
     assert "removed from the cluster" in run(trio, "a", "describe", "node", "c").stdout

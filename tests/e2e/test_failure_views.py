@@ -18,6 +18,7 @@ from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.announcing_cluster import AnnouncingCluster
 from simulations.testbeds.hosts.place import GOSSIP_PORT
 from simulations.testbeds.installation import NAMESPACE
+from simulations.testbeds.waiting import async_wait_until
 from support.client_kinds import NAMED, TENANT, Lot, Request
 from support.described_world import WAIT_S, World, running_world, three_nodes
 from weaveipam.config.cluster_facts import EXCLUDED
@@ -62,6 +63,7 @@ async def world(cluster: AnnouncingCluster) -> AsyncIterator[World]:
         pods = world.clients["Pod"]
         await world.add_pool(LOT.name, {"ranges": [LOT.subnet], **pods.pool_settings(LOT)})
         await pods.start([Request("neighbour", LOT, NAMED)])
+        await set_status(PODS, "neighbour", {"podIP": "10.100.1.2"})(world)
         assert len(await pods.addresses()) == 1
         yield world
 
@@ -166,7 +168,9 @@ def node_is(ready: str) -> Step:
 
 async def start_node(world: World) -> None:
     """Starts node-3 again."""
-    await world.rig.admin.delete(PODS, "weaveipam-node-3", NAMESPACE)
+    await set_status(PODS, "weaveipam-node-3", {"phase": "Running", "containerStatuses": []}, NAMESPACE)(
+        world
+    )
     world.cluster.routes["node-3"].kill()
     await asyncio.to_thread(world.cluster.start, "node-3")
     await asyncio.to_thread(world.cluster.set_pod, "node-3", is_ready=True)
@@ -354,4 +358,5 @@ async def test_a_developer_sees_the_announcer_in_the_service(world: World) -> No
     await world.rig.admin.patch(NODES, "node-2", {"metadata": {"labels": {EXCLUDED: ""}}})
     await shown("service bystander", "It last left node-2")(world)
     assert await condition(f"It last left node-2, because that node has the label {EXCLUDED}")
-    assert labels not in await world.metrics("node-2")
+    read = partial(world.metrics, "node-2")
+    await async_wait_until(read, accept=lambda text: labels not in text, timeout_s=WAIT_S)

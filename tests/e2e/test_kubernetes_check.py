@@ -159,15 +159,13 @@ def silent_node(stage: Stage, expect_page: ExpectPage) -> None:
     """Checks that the advice for a dead daemon follows its Node and pod, once for both families."""
     stage.administer(lambda client: set_pod(client, "weaveipam", "node-3", NO_IMAGE))
     stage.daemons["node-3"].kill()
-    detail = stage.expect("no-answer", "owner-away", words=IMAGE)["no-answer"]
+    detail = stage.expect("no-answer", words=IMAGE)["no-answer"]
     assert not re.search("taint|delete|remove|Start", detail)
     assert {"owner-away": detail} == stage.expect("owner-away", everywhere=False)
     expect_page(first_command(detail), "1 problem")
 
     stage.administer(lambda client: set_node(client, "node-3", "Unknown"))
-    stage.run(
-        first_command(stage.expect("no-answer", "owner-away", words="First check the console")["no-answer"])
-    )
+    stage.run(first_command(stage.expect("no-answer", words="First check the console")["no-answer"]))
     stage.expect()  # the controller is about to remove the daemon
     stage.expect(everywhere=False)
     stage.run("weaveipam peer remove node-3")

@@ -38,7 +38,7 @@ def weaveipam(cluster: Cluster, name: str, *words: str) -> tuple[int, dict[str, 
 
 def given(directory: Path, container: str) -> dict[str, Any]:
     """The result of host-local for a container. Its state is in a directory."""
-    ranges = [[{"subnet": "10.32.0.0/24", "rangeStart": "10.32.0.2"}], [{"subnet": "fd00::/64"}]]
+    ranges = [[{"subnet": "10.32.0.0/24", "rangeStart": "10.32.0.2"}], [{"subnet": "fd32::/64"}]]
     ipam = {"type": "host-local", "dataDir": str(directory), "ranges": ranges}
     config = {"cniVersion": "1.0.0", "name": CNI_NETWORK, "type": "bridge", "ipam": ipam}
     pod = Attachment(container, f"/var/run/netns/{container}")
@@ -55,7 +55,7 @@ def test_running_containers_move_from_host_local(
     build_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     """Imported containers keep their addresses, and CHECK, ADD, DEL and GC work for them."""
-    cluster = build_cluster("a", "b", pool="10.32.0.0/24,fd00::/64")
+    cluster = build_cluster("a", "b", pool="10.32.0.0/24,fd32::/64")
     results = {container: given(tmp_path / "networks", container) for container in ("c1", "c2", "c3", "c4")}
     addresses = {name: [ip["address"].partition("/")[0] for ip in results[name]["ips"]] for name in results}
     assert all(len(each) == 2 for each in addresses.values())

@@ -609,7 +609,7 @@ def test_a_pod_can_go_if_portmap_cannot_work(node: Node, tmp_path: Path) -> None
     """On a host without iptables, an old `portmap` fails every call. The pod must not block a drain."""
     (tmp_path / "portmap").write_text('#!/bin/sh\necho \'{"code": 999, "msg": "no iptables"}\'\nexit 1\n')
     (tmp_path / "portmap").chmod(0o755)
-    node.paths, pod = (tmp_path, *node.paths), node.pod()
+    node.paths, pod = (node.paths[0], tmp_path, *node.paths[1:]), node.pod()
 
     with pytest.raises(PluginError, match="no iptables"):
         node.call("ADD", pod, runtimeConfig=PORTS)

@@ -699,10 +699,10 @@ async def test_restored_claims_get_their_addresses(
 @pytest.mark.slow
 @pytest.mark.parametrize("ending", ["deleted", "foreground"])
 async def test_a_terminating_namespace_frees_no_running_machine(
-    any_kubeconfig: Path, daemon: Daemon, own: Path, ending: str
+    any_kubeconfig: Path, module_daemon: Daemon, own: Path, ending: str
 ) -> None:
     """The claim waits for its Cluster, unless a deletion in the foreground makes that wait for the claim."""
-    async with serving_claims(any_kubeconfig, daemon, own, f"ending-{ending}") as cluster:
+    async with serving_claims(any_kubeconfig, module_daemon, own, f"ending-{ending}") as cluster:
         await pool(cluster, "lan", addresses=["10.1.0.0/24"])
         await cluster.make(CLUSTERS, "prod", {"paused": False}, finalizers=["example.org/machines"])
         await claim(cluster, "a", "lan", clusterName="prod")

@@ -79,7 +79,7 @@ async def test_services_get_every_address_while_a_node_is_down(any_kubeconfig: P
         await cluster.delete(SERVICES, "dns", "old")
         await cluster.service("dns", {STATIC: ADDRESSES[0]})
         await cluster.served("dns", ADDRESSES[0])
-        for address in ADDRESSES[1:]:
+        for address in (*ADDRESSES[2:], ADDRESSES[1]):  # an address that was in use comes last
             await cluster.service(f"web-{address[-2:]}")
             await cluster.served(f"web-{address[-2:]}", address)
 

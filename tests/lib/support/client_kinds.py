@@ -188,11 +188,12 @@ class ClientKind:
 
 @asynccontextmanager
 async def running_clients(
-    cluster: PodCluster, kinds: Sequence[type[ClientKind]]
+    cluster: PodCluster, kinds: Sequence[type[ClientKind]], *others: Callable[[Manager], None]
 ) -> AsyncIterator[list[ClientKind]]:
-    """Runs several kinds of client, which share the first daemon and one controller."""
+    """Runs several kinds of client, which share the first daemon and one controller, plus `others`."""
     daemon = next(iter(cluster.daemons.values()))
     controllers = [pools.register, *dict.fromkeys(each for kind in kinds for each in kind.controllers)]
+    controllers += others
     async with AsyncExitStack() as stack:
         admin, own = [
             await stack.enter_async_context(Client(from_kubeconfig([path])))

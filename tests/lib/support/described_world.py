@@ -27,6 +27,7 @@ from support.client_kinds import (
     running_clients,
 )
 from support.machine_claims import DEPLOY
+from weaveipam.controller import unserved
 from weaveipam.controller.leader_election import LeaderElection
 from weaveipam.controller.log import Log
 from weaveipam.controller.pools.deletion import POOLS
@@ -142,7 +143,7 @@ def three_nodes(api_server: ApiServer, directory: Path) -> Iterator[AnnouncingCl
 @asynccontextmanager
 async def running_world(cluster: AnnouncingCluster) -> AsyncIterator[World]:
     """The cluster with its controller and the Service pool `lan`."""
-    async with running_clients(cluster, [*CLIENTS.values()]) as clients:
+    async with running_clients(cluster, [*CLIENTS.values()], unserved.register) as clients:
         world = World(cluster, dict(zip(CLIENTS, clients, strict=True)))
         clock, log = Clock(), world.rig.controller.reports.append
         election = LeaderElection(world.rig.admin, NAMESPACE, LEASE, "test", Log(log, clock.now), clock)

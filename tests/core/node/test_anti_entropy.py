@@ -205,6 +205,17 @@ def test_a_newcomer_asks_less_often_while_answers_are_slow(five: Cluster, make_p
     assert 3 < sum(says(Sync)(name, send) for name, send in five.sent) < 36
 
 
+def test_a_newcomer_without_an_answer_suspects_its_firewall(five: Cluster, make_pool: MakePool) -> None:
+    """Gossip works through a default firewall, but the state arrives on an incoming connection."""
+    five.drop = says(Synced)
+    five.add("f", join="a,b", pools=(make_pool("blue", "10.0.0.0/24"),))
+    five.run(1)
+    assert "firewall" not in five.status("f").why
+    five.run(6)
+
+    assert "allow incoming TCP and UDP port" in five.status("f").why
+
+
 def test_an_answer_to_an_earlier_process_does_not_count(five: Cluster) -> None:
     """A late reply to a request from before a restart does not let a node serve."""
     five.crash("e")

@@ -1,0 +1,84 @@
+"""The condition that says which node announces a Service."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+from weaveipam.controller.services.tenures import CHANGES_MAX, Tenures
+
+ADDRESS = "192.0.2.10"
+
+
+def announced(*nodes: str | None) -> Any:
+    """A daemon's response in which each node announces one address, starting with `ADDRESS`."""
+    entries = [
+        {
+            "address": f"192.0.2.{10 + index}",
+            "mode": "layer2",
+            "services": [f"shop/web-{index}"],
+            "announced": node is not None,
+            "node": node,
+            "owner": None,
+            "reason": "" if node else "NoEndpoints",
+        }
+        for index, node in enumerate(nodes)
+    ]
+    return {"known": True, "addresses": entries, "unfit": []}
+
+
+class Leader:
+    """A controller that polls, and writes the condition of the first Service."""
+
+    def __init__(self, item: dict[str, Any], **states: str) -> None:
+        self.item, self.changed = item, []
+        self.tenures = Tenures(self.changed.append, {})
+        self.tenures.note_members(
+            [
+                {"name": name, "state": it, "removed": False, "seconds_in_state": 99}
+                for name, it in states.items()
+            ]
+        )
+
+    def poll(self, minute: int, node: str | None) -> str:
+        """Returns the condition's message after a poll."""
+        self.tenures.note(announced(node), f"2027-01-08T10:0{minute}:00Z")
+        plan = SimpleNamespace(addresses=[SimpleNamespace(address=ADDRESS)], conditions=[])
+        self.tenures.add_to_plan(SimpleNamespace(item=self.item), plan)
+        self.item["status"] = {
+            "conditions": [{"type": it.type, "message": it.message} for it in plan.conditions]
+        }
+        return "".join(it.message for it in plan.conditions)
+
+
+def test_a_move_is_recorded_once_it_lasts() -> None:
+    """A move that one poll sees causes no write. A lasting move has the time of its first poll."""
+    leader = Leader({}, a="dead", b="alive")
+    first = f"{ADDRESS} is announced by a since 2027-01-08T10:00:00Z"
+
+    assert ["", first, first, first, first] == [leader.poll(*it) for it in enumerate("aabab")]
+    assert 1 == len(leader.changed)
+    assert leader.poll(5, "b").endswith(
+        "by b since 2027-01-08T10:04:00Z. It last left a, because its daemon stopped responding"
+    )
+
+
+def test_a_new_leader_continues_the_condition() -> None:
+    """It keeps the time while the node is the same, and explains a move that happened without a leader."""
+    item: dict[str, Any] = {}
+    old, new, newest = Leader(item, a="alive"), Leader(item, a="alive"), Leader(item, a="dead", b="alive")
+    *_, written = old.poll(0, "a"), old.poll(1, "a")
+
+    assert [written, written] == [new.poll(2, "a"), new.poll(3, "a")]
+    assert written == newest.poll(4, "b")
+    assert "It last left a, because its daemon stopped" in newest.poll(5, "b")
+
+
+def test_the_writes_of_a_large_failover_are_spread() -> None:
+    """Each poll records a limited number of moves, and later polls record the rest."""
+    leader, counts = Leader({}), []
+    for _ in range(4):
+        leader.tenures.note(announced(*["a"] * (CHANGES_MAX + 5)), "2027-01-08T10:00:00Z")
+        counts.append(len(leader.changed))
+
+    assert [0, CHANGES_MAX, CHANGES_MAX + 5, CHANGES_MAX + 5] == counts

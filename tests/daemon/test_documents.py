@@ -311,6 +311,7 @@ ANSWERS: list[tuple[Response, object]] = [
                 "subject": "p",
                 "summary": "It is full.",
                 "steps": ["Widen it."],
+                **{field: [] for field in ("pools", "services", "pods", "addresses")},
                 "causes": [],
             }
         ],

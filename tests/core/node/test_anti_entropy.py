@@ -210,10 +210,10 @@ def test_a_newcomer_without_an_answer_suspects_its_firewall(five: Cluster, make_
     five.drop = says(Synced)
     five.add("f", join="a,b", pools=(make_pool("blue", "10.0.0.0/24"),))
     five.run(1)
-    assert "firewall" not in five.status("f").why
+    assert "firewall" not in five.status("f").why_not_ready
     five.run(6)
 
-    assert "allow incoming TCP and UDP port" in five.status("f").why
+    assert "allow incoming TCP and UDP port" in five.status("f").why_not_ready
 
 
 def test_an_answer_to_an_earlier_process_does_not_count(five: Cluster) -> None:

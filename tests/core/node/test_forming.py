@@ -562,7 +562,7 @@ def test_a_newcomer_names_endpoints_that_do_not_answer(cluster: MakeCluster) -> 
 
     assert isinstance(refused, Refusal)
     assert refused.detail == f"the daemon is not ready: {details[-1]}"
-    assert "waiting for the seeds x,y to form a cluster; no response from x:1, y:1: if" in str(details[-1])
+    assert "list it by its name, new; no response from x:1, y:1: if" in str(details[-1])
     assert 2 == len(details)
 
 

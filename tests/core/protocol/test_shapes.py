@@ -9,7 +9,7 @@ from typing import Any, get_args, get_origin, get_type_hints
 from weaveipam.core.protocol.codec import _MESSAGES
 from weaveipam.core.protocol.fields import encoded_fields
 
-SHAPES = "35c52e296387b33a"
+SHAPES = "c066cf861ffe5049"
 """
 The digest of the messages' shapes.
 

@@ -23,9 +23,11 @@ def read_workbook(content: bytes, name: str, on_line: Callable[[], None]) -> Fin
     import python_calamine  # noqa: PLC0415 - no other command needs it
 
     try:
-        with python_calamine.load_workbook(io.BytesIO(content), load_merged_cells=False) as workbook:
+        with python_calamine.load_workbook(io.BytesIO(content)) as workbook:
             sheets = {
-                sheet: workbook.get_sheet_by_name(sheet).to_python(skip_empty_area=False)
+                sheet: workbook.get_sheet_by_name(sheet, load_merged_cells=False).to_python(
+                    skip_empty_area=False
+                )
                 for sheet in workbook.sheet_names
             }
     except python_calamine.CalamineError as error:

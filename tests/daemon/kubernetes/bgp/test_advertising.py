@@ -90,7 +90,7 @@ def test_the_routes_of_a_stopped_daemon_are_unknown(segment: Segment, *, has_ses
     segment.run(120)
 
     assert segment.outages() == {0 if has_session else 1}
-    assert segment.entry("b", "a")["why"].startswith("unknown: the daemon is down on a") is has_session
+    assert segment.entry("b", "a")["why"].startswith("the daemon is down on a") is has_session
 
     segment.endpoints["a"] = ""
     segment.run(1)

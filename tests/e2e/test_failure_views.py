@@ -151,12 +151,17 @@ async def take_with_other_class(world: World) -> None:
     await set_status(SERVICES, "gateway", {"loadBalancer": {"ingress": [{"ip": "172.30.0.219"}]}})(world)
 
 
+def daemon_container(state: Object) -> Step:
+    """Sets the state of the daemon's container on node-3."""
+    container = {"name": "weaveipam", "image": "typo", "imageID": "", "ready": False, "restartCount": 0}
+    status = {"containerStatuses": [{**container, "state": state}]}
+    return set_status(PODS, "weaveipam-node-3", status, NAMESPACE)
+
+
 async def stop_daemon(world: World) -> None:
     """Stops the daemon of node-3, whose image cannot be pulled, while the host keeps running."""
-    waiting = {"name": "weaveipam", "image": "typo", "imageID": "", "ready": False, "restartCount": 0}
-    status = {"containerStatuses": [{**waiting, "state": {"waiting": {"reason": "ImagePullBackOff"}}}]}
     await asyncio.to_thread(world.cluster.set_pod, "node-3", is_ready=False)
-    await set_status(PODS, "weaveipam-node-3", {"phase": "Pending", **status}, NAMESPACE)(world)
+    await daemon_container({"waiting": {"reason": "ImagePullBackOff"}})(world)
     await node_is("True")(world)
     world.cluster.daemons["node-3"].kill()
 
@@ -168,9 +173,7 @@ def node_is(ready: str) -> Step:
 
 async def start_node(world: World) -> None:
     """Starts node-3 again."""
-    await set_status(PODS, "weaveipam-node-3", {"phase": "Running", "containerStatuses": []}, NAMESPACE)(
-        world
-    )
+    await daemon_container({"running": {"startedAt": "2026-01-01T00:00:00Z"}})(world)
     world.cluster.routes["node-3"].kill()
     await asyncio.to_thread(world.cluster.start, "node-3")
     await asyncio.to_thread(world.cluster.set_pod, "node-3", is_ready=True)
@@ -335,7 +338,7 @@ async def test_descriptions_name_the_cause(world: World, failures: list[Failure]
     for failure in failures:
         await failure.cause(world)
         for words, parts in failure.shows.items():
-            await describe_until(world, words, lambda text, parts=parts: all(it in text for it in parts))  # type: ignore[misc] # a default
+            await describe_until(world, words, lambda text, parts=parts: all(it in text for it in parts))
         for words in HEALTHY:
             assert is_quiet(text := await world.run("describe", *words.split())), (failure.name, text)
         if failure.repair:

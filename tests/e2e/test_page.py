@@ -344,7 +344,7 @@ async def test_the_http_port_has_the_page(
 async def test_what_is_not_known_does_not_look_known(page: Page, tmp_path: Path) -> None:
     """After a stall, old data looks old and then recovers. A dead node's addresses are not called unused."""
     with (
-        running("abc", ("10.32.0.0/24",), tmp_path) as cluster,
+        running("abc", ("pods=10.32.0.0/24",), tmp_path) as cluster,
         serving_ui(cluster.daemons["a"].socket) as url,
     ):
         cluster.daemons["c"].ask("POST", "/v1/allocations", {"key": "k", "address": "10.32.0.240"})

@@ -179,10 +179,9 @@ def test_every_daemon_is_checked(trio: Cluster) -> None:
         problem["nodes"] for problem in json.loads(checked.stdout) if problem["kind"] == "no-answer"
     ]
 
-    for name in "ab":
-        trio.daemons[name].wait(
-            lambda name=name: "owner-away" in run(trio, name, "check").stdout, "owner-away"
-        )
+    trio.daemons["a"].wait(
+        lambda: all("owner-away" in run(trio, name, "check").stdout for name in "ab"), "reporting owner-away"
+    )
     problems = json.loads(run(trio, "a", "check", "--all", "-o", "json").stdout)
     assert [("no-answer", ["c"])] == [(problem["kind"], problem["nodes"]) for problem in problems]
     # The removal claims that this host is gone, but it is not. When it returns, two pods have the address.

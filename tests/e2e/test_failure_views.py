@@ -8,7 +8,7 @@ A failed reload of FRR is in tests/daemon/kubernetes/bgp, because it needs FRR-K
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -107,7 +107,7 @@ def pool(name: str, spec: Object) -> Step:
 
 def shown(words: str, text: str) -> Step:
     """Waits until a description contains a text."""
-    return lambda world: describe_until(world, words, lambda found: text in found)
+    return lambda world: describe_until(world, words, partial(has_all, [text]))
 
 
 def stuck_pod(name: str, node: str, *events: tuple[str, str]) -> Step:
@@ -326,6 +326,11 @@ async def describe_until(world: World, words: str, accept: Callable[[str], bool]
         pytest.fail(f"describe {words}:\n{text}")
 
 
+def has_all(parts: Iterable[str], text: str) -> bool:
+    """Returns whether a description contains several texts."""
+    return all(part in text for part in parts)
+
+
 def is_quiet(text: str) -> bool:
     """Returns whether a description reports no problem."""
     return not any(word in text for word in ("Reason:", "Critical:", "Warning:", "pending", "not-found"))
@@ -338,7 +343,7 @@ async def test_descriptions_name_the_cause(world: World, failures: list[Failure]
     for failure in failures:
         await failure.cause(world)
         for words, parts in failure.shows.items():
-            await describe_until(world, words, lambda text, parts=parts: all(it in text for it in parts))
+            await describe_until(world, words, partial(has_all, parts))
         for words in HEALTHY:
             assert is_quiet(text := await world.run("describe", *words.split())), (failure.name, text)
         if failure.repair:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import zipfile
+from collections.abc import Sequence
 
 from ring.address import format_address
 from weaveipam.cli.imports.workbooks import is_workbook, read_workbook
@@ -11,7 +12,7 @@ from weaveipam.cli.imports.workbooks import is_workbook, read_workbook
 TYPES = "http://schemas.openxmlformats.org/officeDocument/2006/relationships"
 
 
-def xlsx(**sheets: list[list[str | int]]) -> bytes:
+def xlsx(**sheets: list[Sequence[str | int]]) -> bytes:
     """The parts of an Excel file that hold the cells."""
 
     def cell(value: str | int) -> str:

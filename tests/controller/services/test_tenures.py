@@ -31,20 +31,18 @@ class Leader:
     """A controller that polls, and writes the condition of the first Service."""
 
     def __init__(self, item: dict[str, Any], **states: str) -> None:
-        self.item, self.changed = item, []
+        self.item = item
+        self.changed: list[object] = []
         self.tenures = Tenures(self.changed.append, {})
-        self.tenures.note_members(
-            [
-                {"name": name, "state": it, "removed": False, "seconds_in_state": 99}
-                for name, it in states.items()
-            ]
-        )
+        member: Any = {"removed": False, "seconds_in_state": 99}
+        self.tenures.note_members([member | {"name": name, "state": it} for name, it in states.items()])
 
     def poll(self, minute: int, node: str | None) -> str:
         """Returns the condition's message after a poll."""
         self.tenures.note(announced(node), f"2027-01-08T10:0{minute}:00Z")
-        plan = SimpleNamespace(addresses=[SimpleNamespace(address=ADDRESS)], conditions=[])
-        self.tenures.add_to_plan(SimpleNamespace(item=self.item), plan)
+        service: Any = SimpleNamespace(item=self.item)
+        plan: Any = SimpleNamespace(addresses=[SimpleNamespace(address=ADDRESS)], conditions=[])
+        self.tenures.add_to_plan(service, plan)
         self.item["status"] = {
             "conditions": [{"type": it.type, "message": it.message} for it in plan.conditions]
         }

@@ -294,7 +294,7 @@ OUTAGES = [
         "a dead node whose endpoint is still ready",
         steps(
             served("web", "node-3"),
-            shown("service web", "Since: "),
+            shown("service web", "Announced since: "),
             lambda world: asyncio.to_thread(world.cluster.kill, "node-3"),
             node_is("Unknown"),
         ),

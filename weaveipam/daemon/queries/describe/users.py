@@ -72,7 +72,8 @@ async def explain_serving(
         for tenure in service.tenures if service else ():
             # The condition lags behind the election by some seconds.
             if tenure.address == row["address"] and [*filter(None, [tenure.node])] == row["nodes"]:
-                report.say("Since", _describe_tenure(tenure, is_only=len(report.addresses) == 1))
+                label = "Announced since" if tenure.node else "Unannounced since"
+                report.say(label, _describe_tenure(tenure, is_only=len(report.addresses) == 1))
     outage = next((row for row in report.addresses if row["state"] == "unannounced"), None)
     if outage:
         report.findings = [it for it in report.findings if it.kind != SERVICE_UNANNOUNCED]

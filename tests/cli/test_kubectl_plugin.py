@@ -163,3 +163,24 @@ def test_a_mistyped_command_of_the_plugin_gets_a_suggestion(typed: str, meant: s
 def test_it_has_the_syntax_of_the_python_of_macos() -> None:
     """The plugin's syntax is valid in Python 3.9, which macOS provides."""
     assert ast.parse(Path(kubectl_plugin.__file__).read_text(), feature_version=(3, 9)).body
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("listing", "expected"),
+    [
+        ("echo pod/weaveipam-x", "--namespace=shop exec"),
+        (":", "describe --namespace=shop web"),
+        ("echo Forbidden >&2; exit 1", "describe --namespace=shop web"),
+    ],
+)
+def test_a_namespace_without_daemons_is_that_of_the_command(listing: str, expected: str, tmp_path: Path) -> None:
+    """`describe` then takes one more call of kubectl, and prints its output once."""
+    (tmp_path / "kubectl").write_text(f'#!/bin/sh\ncase "$*" in *"get pods"*) {listing};; *) echo "$*";; esac\n')
+    (tmp_path / "kubectl").chmod(0o755)
+    command = [sys.executable, "-I", "-S", kubectl_plugin.__file__, "-n", "shop", "describe", "web"]
+    environ = {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
+
+    done = subprocess.run(command, env=environ, capture_output=True, text=True, check=True)
+
+    assert (1, "") == (done.stdout.count(expected), done.stderr), done.stdout

@@ -144,6 +144,11 @@ async def keep_idle_names(world: World) -> None:
         await asyncio.to_thread(world.rig.daemon.ask, "DELETE", f"/v1/allocations/{name}")
 
 
+async def sharer(world: World) -> None:
+    """Creates a Service without endpoints that shares the address of the Service `tcp`."""
+    await world.add_service("udp", 53, allow_shared_ip="dns", addresses=await world.address_of("tcp"))
+
+
 async def take_with_other_class(world: World) -> None:
     """Lets another controller write an address of our pool into the status of its Service."""
     spec = {"type": "LoadBalancer", "ports": [{"port": 80}], "loadBalancerClass": "example.org/gateway"}
@@ -214,6 +219,12 @@ MISTAKES = [
         served("second", "node-1", addresses="172.30.0.210"),
         {"service second": (f"{TENANT}/typo",), "pool lan": (f"{TENANT}/second - pending",)},
         annotate("second", addresses="172.30.0.211"),
+    ),
+    Failure(
+        "no pods behind a shared address",
+        steps(served("tcp", "node-1", allow_shared_ip="dns"), shown("service tcp", "Announced by"), sharer),
+        {"service udp": (f"Shared with: {TENANT}/tcp", "describe service udp")},
+        lambda world: world.start_endpoint("udp", "node-1"),
     ),
     Failure(
         "a misspelt pool",

@@ -262,6 +262,7 @@ def _cluster_of(backup: bytes) -> str | None:
 PROBE_TIMEOUT_S, PROBES_MAX = 5.0, 3
 """The timeout in seconds for checking that a pod responds, and the maximum number of pods to check."""
 
+_DAEMON_SELECTOR = "--selector=app.kubernetes.io/name=weaveipam"
 _POD_TEMPLATE = (
     "{range .items[*]}{.spec.nodeName},{.metadata.name},{.metadata.deletionTimestamp},"
     '{.status.conditions[?(@.type=="Ready")].status},'
@@ -305,7 +306,7 @@ def choose_pod(invocation: Invocation) -> Pod:
 
 def running_pods(invocation: Invocation) -> list[Pod]:
     """Returns the running daemon pods, sorted by node so that consecutive commands reach the same daemon."""
-    command = invocation.kubectl("get", "pods", "--selector=app.kubernetes.io/name=weaveipam")
+    command = invocation.kubectl("get", "pods", _DAEMON_SELECTOR)
     if invocation.node:
         command.append(f"--field-selector=spec.nodeName={invocation.node}")
     result = capture([*command, f"--output=jsonpath={_POD_TEMPLATE}"])
@@ -334,14 +335,18 @@ def run_on_any_pod(invocation: Invocation, command: Sequence[str], flags: tuple[
     Returns its exit status, or None if kubectl has not reached a pod in time.
     """
     kubectl = invocation.in_pod("daemonset/weaveipam", *command, flags=flags)
-    with subprocess.Popen(kubectl, stderr=subprocess.PIPE) as process:  # noqa: S603 - no shell is involved
+    # A slow reader, such as a pager, must not cause a timeout after a part of the output is written.
+    stdout = None if "--tty" in flags else subprocess.PIPE
+    with subprocess.Popen(kubectl, stdout=stdout, stderr=subprocess.PIPE) as process:  # noqa: S603 - no shell
         try:
-            errors = process.communicate(timeout=PROBE_TIMEOUT_S)[1]
+            output, errors = process.communicate(timeout=PROBE_TIMEOUT_S)
         except subprocess.TimeoutExpired:
             process.terminate()
             return None
     if process.returncode != 0 and b"command terminated with exit code" not in errors:
         return None
+    with suppress(BrokenPipeError), open(1, "wb", closefd=False) as file:
+        file.write(output or b"")
     sys.stderr.buffer.write(errors)
     return process.returncode
 
@@ -353,7 +358,9 @@ def assign_namespace(invocation: Invocation) -> None:
         return
     if any(argument.partition("=")[0] == "--namespace" for argument in invocation.arguments):
         return
-    if not running_pods(invocation):
+    # A namespace in which the user may not list pods counts as having no daemons.
+    listing = invocation.kubectl("get", "pods", _DAEMON_SELECTOR, "--output=name")
+    if not capture(listing, stderr=subprocess.DEVNULL).stdout:
         at = invocation.positions[0] + 1
         invocation.arguments.insert(at, f"--namespace={invocation.namespace}")
         invocation.positions = [index + (index >= at) for index in invocation.positions]

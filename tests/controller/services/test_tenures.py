@@ -6,6 +6,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from weaveipam.controller.services.tenures import CHANGES_MAX, Tenures
+from weaveipam.kube.service_status import Announced
 
 ADDRESS = "192.0.2.10"
 
@@ -37,11 +38,12 @@ class Leader:
         member: Any = {"removed": False, "seconds_in_state": 99}
         self.tenures.note_members([member | {"name": name, "state": it} for name, it in states.items()])
 
-    def poll(self, minute: int, node: str | None) -> str:
+    def poll(self, minute: int, node: str | None, mode: str = "layer2") -> str:
         """Returns the condition's message after a poll."""
         self.tenures.note(announced(node), f"2027-01-08T10:0{minute}:00Z")
         service: Any = SimpleNamespace(item=self.item)
-        plan: Any = SimpleNamespace(addresses=[SimpleNamespace(address=ADDRESS)], conditions=[])
+        source = SimpleNamespace(has_mode=True, announced=lambda _: Announced(ADDRESS, mode))
+        plan: Any = SimpleNamespace(addresses={ADDRESS: source}, conditions=[])
         self.tenures.add_to_plan(service, plan)
         self.item["status"] = {
             "conditions": [{"type": it.type, "message": it.message} for it in plan.conditions]
@@ -70,6 +72,14 @@ def test_a_new_leader_continues_the_condition() -> None:
     assert [written, written] == [new.poll(2, "a"), new.poll(3, "a")]
     assert written == newest.poll(4, "b")
     assert "It last left a, because its daemon stopped" in newest.poll(5, "b")
+
+
+def test_the_condition_ends_with_layer_2() -> None:
+    """It goes as soon as the pool's mode changes, although the daemon still lists the old announcement."""
+    for mode in ("bgp", "none"):
+        leader = Leader({}, a="alive")
+        assert [False, True] == [bool(leader.poll(minute, "a")) for minute in (0, 1)]
+        assert "" == leader.poll(2, "a", mode)
 
 
 def test_the_writes_of_a_large_failover_are_spread() -> None:

@@ -31,6 +31,8 @@ class ConfigState:
         """The unfinished drain of each pool, by pool name."""
         self.problems: list[str] = data.get("problems", "").splitlines()
         """The reasons why the current configuration has not been applied. `weaveipam check` shows them."""
+        self.pending: set[str] = set(data.get("pending", "").split())
+        """The pools whose changes the `problems` prevent."""
 
     @classmethod
     async def read(cls, client: Client, namespace: str) -> Self:
@@ -41,6 +43,8 @@ class ConfigState:
         """Saves any changes. Raises `ConflictError` if another controller has written in the meantime."""
         drains = {name: drain._asdict() for name, drain in self.drains.items() if drain.ranges}
         data = {"draining": json.dumps(drains, sort_keys=True), "problems": "\n".join(self.problems)}
+        if self.pending:
+            data["pending"] = " ".join(sorted(self.pending))
         if self.is_known:
             applied = {name: table for name, table in self.applied.items() if table}
             data["applied"] = json.dumps(applied, sort_keys=True)

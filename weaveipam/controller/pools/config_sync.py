@@ -90,6 +90,7 @@ class ConfigSync:
         if item is None or FILE not in (item.get("data") or {}):
             return DONE  # an uninstall does not delete the pools
         state = await ConfigState.read(self._manager.client, self._manager.namespace)
+        wanted: dict[str, PoolDefinition] = {}
         try:
             wanted = {pool.name: pool_table(pool) for pool in pools_in(item["data"][FILE], FILE)}
             if not state.is_known:
@@ -101,6 +102,7 @@ class ConfigSync:
                 await self._apply(item, state, dict(state.applied))
             state.problems = str(error).splitlines()
             conditions = dict.fromkeys(state.applied | state.drains, _not_applied(state.problems[0]))
+        state.pending = _differing(wanted, state.applied) if state.problems else set()
         await state.write()
         before, self.conditions = self.conditions, conditions
         self._changed(before | conditions)
@@ -144,9 +146,7 @@ class ConfigSync:
 
         All plans are validated first, and ConfigError is raised before any pool is changed if one is invalid.
         """
-        differing = {
-            name for name in {*wanted, *state.applied} if wanted.get(name) != state.applied.get(name)
-        }
+        differing = _differing(wanted, state.applied)
         names = sorted(differing.union(state.drains))
         if not names:
             state.problems = []
@@ -270,6 +270,11 @@ def _check_pod_pool_remains(tables: Mapping[str, PoolDefinition], plans: Mapping
 
 def _serves_pods(table: PoolDefinition) -> bool:
     return bool(table) and table.get("pods", True) and not (table.get("manual") or table.get("services"))
+
+
+def _differing(wanted: Mapping[str, PoolDefinition], applied: Mapping[str, PoolDefinition]) -> set[str]:
+    """Returns the names of the pools that a configuration adds, changes or removes."""
+    return {name for name in {*wanted, *applied} if wanted.get(name) != applied.get(name)}
 
 
 def _not_applied(why: str) -> Condition:

@@ -82,7 +82,7 @@ def metadata_change(service: Service, plan: ServicePlan) -> Object:
 
 def _annotations(service: Service, plan: ServicePlan) -> dict[str, str]:
     before = service.annotations
-    entries = _announcement_entries(service, plan)
+    entries = announcement_entries(service, plan)
     first_source = next(iter(plan.addresses.values()))
     names = ", ".join(dict.fromkeys(source.name for source in plan.addresses.values() if source))
     annotations = {
@@ -106,7 +106,7 @@ def _served_request(service: Service, plan: ServicePlan) -> str:
     return service.served_request if plan.wait else service.request
 
 
-def _announcement_entries(service: Service, plan: ServicePlan) -> list[Announced]:
+def announcement_entries(service: Service, plan: ServicePlan) -> list[Announced]:
     """
     Returns how nodes announce each address. An address whose source was deleted keeps its old entry.
 
@@ -156,7 +156,9 @@ def stop_announcing_change(service: Service) -> Object:
     if record.get("status") != "True":
         return {}
     withdrawn = Condition(RECORD, False, "ClassNotServed", record["message"])
-    return {"conditions": with_conditions(service.item, withdrawn)}
+    return {
+        "conditions": [it for it in with_conditions(service.item, withdrawn) if it["type"] != ANNOUNCED_BY]
+    }
 
 
 def _conditions(service: Service, plan: ServicePlan) -> Iterator[Condition]:
@@ -166,7 +168,7 @@ def _conditions(service: Service, plan: ServicePlan) -> Iterator[Condition]:
     yield Condition(CONDITION, plan.wait is None, reason, message)
     if plan.addresses:
         is_inherited = service.is_inherited and plan.addresses.keys() >= set(service.addresses)
-        entries = text_of(_announcement_entries(service, plan))
+        entries = text_of(announcement_entries(service, plan))
         yield Condition(RECORD, True, INHERITED if is_inherited else "Assigned", entries)
         static_request = service.served_static_request if plan.wait else service.static_request
         yield Condition(REQUEST_RECORD, True, static_request, _served_request(service, plan))

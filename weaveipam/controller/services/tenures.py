@@ -13,6 +13,7 @@ from itertools import islice
 from weaveipam.client.responses import Announcement, Announcements, Member
 from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.controller.services.assignment import ServicePlan
+from weaveipam.controller.services.patches import announcement_entries
 from weaveipam.controller.services.service import Service
 from weaveipam.kube.client import Object
 from weaveipam.kube.informer import Key
@@ -24,6 +25,8 @@ CHANGES_MAX = 100
 """The most addresses whose move is recorded after one poll, because each write is sent to all nodes."""
 RESTART_S = 30.0
 """A daemon that has been alive for fewer seconds than this explains why an address has left its node."""
+_WITHOUT_ANNOUNCER = (*ROUTED_MODES, "none")
+"""The modes in which no single node announces an address."""
 
 
 class Tenures:
@@ -43,7 +46,6 @@ class Tenures:
         """The tenure of each address according to the latest poll."""
         self._settled: dict[str, Tenure] = {}
         """The tenures that the conditions should show."""
-        self._routed: set[str] = set()
 
     def note_members(self, members: Sequence[Member]) -> None:
         """Records the states of the daemons."""
@@ -57,8 +59,7 @@ class Tenures:
         """
         if not response["known"]:
             return
-        self._routed = {it["address"] for it in response["addresses"] if it["mode"] in ROUTED_MODES}
-        entries = {it["address"]: it for it in response["addresses"] if it["address"] not in self._routed}
+        entries = {it["address"]: it for it in response["addresses"] if it["mode"] not in _WITHOUT_ANNOUNCER}
         earlier, self._seen = self._seen, {}
         for address, entry in entries.items():
             before, node = earlier.get(address), _node_of(entry)
@@ -82,7 +83,9 @@ class Tenures:
         """Adds the condition to a Service's plan, unless no node has ever announced its addresses."""
         written = parse_tenures(condition_of(service.item, ANNOUNCED_BY).get("message", ""))
         by_address = {tenure.address: tenure for tenure in written}
-        addresses = (ip.address for ip in plan.addresses if ip.address not in self._routed)
+        addresses = (
+            it.address for it in announcement_entries(service, plan) if it.mode not in _WITHOUT_ANNOUNCER
+        )
         tenures = [it for address in addresses if (it := self._continue(by_address.get(address), address))]
         if tenures:
             is_announced = all(tenure.node for tenure in tenures)

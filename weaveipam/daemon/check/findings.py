@@ -87,20 +87,13 @@ class Findings:
         )
         return replace(network, findings=self.unacknowledged((*network.findings, *others)))
 
-    async def scan(
-        self, *, cached: bool = False, only_services: Collection[str] | None = None
-    ) -> Sequence[ClusterProblem]:
-        """
-        Returns the findings about Kubernetes.
+    async def scan(self) -> Sequence[ClusterProblem]:
+        """Scans Kubernetes, and returns the findings to show."""
+        return self.select(await self.cluster.scan(cached=False))
 
-        Args:
-            cached: Whether a recent result is sufficient.
-            only_services: Makes a new scan that reads only these Services, and so is quick.
-        """
-        if only_services is None:
-            problems = self.unacknowledged(await self.cluster.scan(cached=cached))
-        else:
-            problems = self.unacknowledged(await self.cluster.scan_for(only_services))
+    def select(self, scanned: Iterable[ClusterProblem]) -> Sequence[ClusterProblem]:
+        """Returns the findings of a scan, without acknowledged ones and the symptoms of others."""
+        problems = self.unacknowledged(scanned)
         return without_symptoms(problems, problems)
 
     async def check(self, ask: Ask) -> Response:

@@ -71,9 +71,12 @@ async def check_cluster(
     `only_services`, the problems of other Services may be missing.
     """
     ask, is_cached = sources.ask, inspection.depth is Depth.LAST and not rescans
-    replies, findings = await asyncio.gather(
+    cluster = sources.findings.cluster
+    replies, scanned = await asyncio.gather(
         inspect_members(ask, AskMembers(GetReport(check=True, inspection=inspection), wait_s=wait_s)),
-        sources.findings.scan(cached=is_cached, only_services=only_services),
+        cluster.scan(cached=is_cached)
+        if is_cached or only_services is None
+        else cluster.scan_for(only_services),
     )
     if isinstance(replies, Refusal):
         raise NodeRefusalError(replies)
@@ -86,10 +89,10 @@ async def check_cluster(
     document = responses.ClusterCheck(
         members=members,
         unanswered=unanswered_members(replies),
-        findings=[finding.document() for finding in findings],
+        findings=[finding.document() for finding in sources.findings.select(scanned)],
     )
     if suspects := restart_suspects(document):
-        document["restarting"] = sorted(await sources.findings.cluster.find_restarting(suspects))
+        document["restarting"] = sorted(await cluster.find_restarting(suspects))
     me = (await expect_response(ask, GetStatus(()), Status)).peer
     full = await read_usage(sources, replies, wait_s, lambda _, own: not any(it.free for _, it in own))
     listed = await expect_response(ask, GetPools(tuple({pool["name"] for pool in full})), PoolList)
@@ -99,7 +102,7 @@ async def check_cluster(
     problems = combine(document, me.name, full, managed, remedies)
     explained = await asyncio.gather(*(_name_holders(ask, problem) for problem in problems))
     document["problems"] = [problem.document() for problem in explained]
-    return Checked(document, explained, [wait for finding in findings for wait in finding.waits])
+    return Checked(document, explained, [wait for finding in scanned for wait in finding.waits])
 
 
 async def _name_holders(ask: Ask, problem: ClusterProblem) -> ClusterProblem:

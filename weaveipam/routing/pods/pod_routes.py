@@ -67,7 +67,7 @@ class PodRoutes:
         self._departed: set[LinkPart] = set()
         """The routes of the pods that were last reported, whose notifications may still arrive."""
         self._repaired_at = self._recurred_at = -math.inf
-        self._problems: Mapping[str, float] = {}
+        self._problems: Mapping[Problem, float] = {}
         """When each current problem with a pod's route began, keyed by its message."""
 
     def set_prefixes(self, prefixes: Collection[Prefix]) -> None:
@@ -109,12 +109,14 @@ class PodRoutes:
         except OSError:  # the main reconciliation already reports kernel errors
             self.due_at = now + PAUSE_S
             return
-        self._problems = {why: self._problems.get(why, now) for why in problems}
+        self._problems = {problem: self._problems.get(problem, now) for problem in problems}
 
     def findings(self, now: float) -> list[Problem]:
         """Returns the problems that an operator needs to know about. Safe to call from any thread."""
-        lasting = [why for why, since in self._problems.items() if now >= since + REPORT_DELAY_S]
-        problems: list[Problem] = [LoggedProblem("pod-cut-off", why, level=Level.ERROR) for why in lasting]
+        lasting = [problem for problem, since in self._problems.items() if now >= since + REPORT_DELAY_S]
+        problems: list[Problem] = [
+            LoggedProblem(it.kind, it.detail, it.subject, level=Level.ERROR) for it in lasting
+        ]
         if now < self._recurred_at + FINDING_TTL_S:
             why = (
                 "another program keeps deleting routes to pods on this host. They are restored, but packets "
@@ -150,8 +152,8 @@ class PodRoutes:
 
     def _restore(
         self, netlink: Netlink, observed: Mapping[LinkPart, str], present: Collection[LinkPart], now: float
-    ) -> list[str]:
-        """Adds the missing parts, gateways first. Returns a message for each route that was rejected."""
+    ) -> list[Problem]:
+        """Adds the missing parts, gateways first. Returns a problem for each route that was rejected."""
         missing = sorted((part for part in observed if part not in present), key=lambda part: part.is_route)
         errors = dict(zip(missing, netlink.change([part.request() for part in missing]), strict=True))
         if restored := [part for part, error in errors.items() if error is None]:
@@ -162,23 +164,27 @@ class PodRoutes:
                 self._recurred_at = now
             self._repaired_at = now
         return [
-            f"cannot restore the route to the pod with {part.address} on {observed[part]}: {error.strerror}. "
-            + (
-                f"Run: ip link set {observed[part]} up"
-                if error.errno == errno.ENETDOWN
-                else "Restart the pod"
-            )
+            _unrestored(part, observed[part], error)
             for part, error in errors.items()
             if error is not None and part.is_route and error.errno not in {errno.EEXIST, errno.ENODEV}
         ]
 
 
-def _never_routed(observed: Mapping[LinkPart, str]) -> list[str]:
-    """Returns a message for each device that has a gateway address but no known route of that IP version."""
+def _unrestored(route: LinkPart, device: str, error: OSError) -> Problem:
+    cause = f"cannot restore the route to the pod with {route.address} on {device}: {error.strerror}"
+    advice = f"Run: ip link set {device} up" if error.errno == errno.ENETDOWN else "Restart the pod"
+    return Problem("pod-cut-off", f"{cause}. {advice}", str(route.address))
+
+
+def _never_routed(observed: Mapping[LinkPart, str]) -> list[Problem]:
+    """Returns a problem for each device that has a gateway address but no known route of that IP version."""
     routed = {(part.device, part.address.version) for part in observed if part.is_route}
     return [
-        f"the pod behind {name} has no IPv{part.address.version} route, and its address is not known. "
-        f"Restart the pod. If it has terminated, run: ip link delete {name}"
+        Problem(
+            "pod-cut-off",
+            f"the pod behind {name} has no IPv{part.address.version} route, and its address is not known. "
+            f"Restart the pod. If it has terminated, run: ip link delete {name}",
+        )
         for part, name in observed.items()
         if (part.device, part.address.version) not in routed
     ]

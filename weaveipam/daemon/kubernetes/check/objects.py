@@ -6,8 +6,6 @@ The functions in this module propagate the errors of the API client.
 
 from __future__ import annotations
 
-import json
-
 from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.core.protocol.findings import KEY_MISSING
 from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
@@ -74,7 +72,7 @@ async def pool_findings(client: Client) -> list[ClusterProblem]:
     data = state.get("data") or {}
     if not (problems := data.get("problems", "").splitlines()):
         return []
-    pools = tuple(json.loads(data.get("applied", "{}")))
+    pools = tuple(data.get("pending", "").split())
     cure = "Correct the pools in your values or in config.toml, or remove the obstacle."
     cause = f"The cluster keeps its earlier pools: {'; '.join(problems)}"
     return [ClusterProblem(NOT_APPLIED, cause, pools=pools).with_advice(cure)]

@@ -52,7 +52,8 @@ async def describe_address(report: Report, family: Family, address: int) -> None
         report.say("Rule", f"No pool contains it. It is {role}." if role else "No pool contains it.")
     if served:
         name = next(iter(served.values())).services[0]
-        await explain_serving(report, served, await report.read_kubernetes(lambda it: it.read_service(name)))
+        service = await report.read_kubernetes(lambda reader: reader.read_service(name))
+        await explain_serving(report, served, name, service)
     else:
         silent = {member["name"] for member in holders.unanswered}
         await report.add_findings(Concerns(addresses=[text], hosts=silent))

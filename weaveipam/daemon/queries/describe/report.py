@@ -206,8 +206,16 @@ class Report:
             if query.address is None or contains(address["range"], query.address)
         ]
 
-    async def check_cluster(self, only_services: Collection[str] | None = None) -> Checked:
-        """Returns the problems that `check --all` reports. With `only_services`, it is quick."""
+    async def check_cluster(
+        self, only_services: Collection[str] | None = None, hosts: Collection[str] | None = None
+    ) -> Checked:
+        """
+        Returns the problems that `check --all` reports.
+
+        Args:
+            only_services: The only Services whose problems are needed, which makes the check quick.
+            hosts: The only members whose silence makes the description incomplete.
+        """
         checked = await check_cluster(
             self.sources,
             Inspection(),
@@ -215,7 +223,8 @@ class Report:
             rescans=not self._is_cached,
             only_services=only_services,
         )
-        self.holders.note_unanswered(checked.document["unanswered"])
+        silent = checked.document["unanswered"]
+        self.holders.note_unanswered(it for it in silent if hosts is None or it["name"] in hosts)
         self.missing += [problem.summary for problem in checked.problems if problem.kind == UNCHECKED]
         return checked
 
@@ -229,7 +238,7 @@ class Report:
             {*concerns.addresses, *(row["address"] for row in self.addresses if row["address"])},
             {*concerns.hosts, *(node for row in self.addresses for node in row["nodes"])},
         )
-        checked = await self.check_cluster(sorted(concerns.services)[:ROWS_MAX])
+        checked = await self.check_cluster(sorted(concerns.services)[:ROWS_MAX], concerns.hosts)
         self.findings += filter(concerns.include, checked.problems)
         return checked
 

@@ -43,7 +43,7 @@ async def describe_service(report: Report, name: str) -> bool:
         return await _describe_without_address(report, User("service", name), service)
     sharers = {user["name"]: None for row in report.addresses for user in row["users"]}
     report.say("Shared with", report.join([other for other in sharers if other != name]))
-    await explain_serving(report, served, service)
+    await explain_serving(report, served, name, service)
     return True
 
 
@@ -51,7 +51,7 @@ async def _with_reason_of_wait(report: Report, name: str, service: Workload) -> 
     """Adds the findings about a pending Service, and returns the Service with the controller's reason."""
     checked = await report.add_findings(Concerns(services=[name]))
     report.findings = [it for it in report.findings if it.kind not in (PENDING, CONTROLLER_DOWN)]
-    for wait in checked.waits:
+    for wait in (it for it in checked.waits if it.service == name):
         # The finding about a full pool knows where that pool is defined.
         fix = _SEE_FINDINGS if any(it.kind == POOL_FULL for it in report.findings) else wait.advice
         return service._replace(reason=f"{wait.why[:1].upper()}{wait.why[1:]}.", fix=fix)
@@ -59,11 +59,14 @@ async def _with_reason_of_wait(report: Report, name: str, service: Workload) -> 
 
 
 async def explain_serving(
-    report: Report, served: Mapping[str, ServedAddress], service: Workload | None
+    report: Report, served: Mapping[str, ServedAddress], name: str, service: Workload | None
 ) -> None:
     """Adds a Service's endpoints, its last move, its findings, and the reason if clients cannot reach it."""
     endpoints = service.endpoints if service else ()
-    ready = {node for entry in served.values() for node in entry.endpoints}
+    if service:
+        ready = {it.node for it in endpoints if it.is_ready}
+    else:  # the election knows only the endpoints of all Services that share an address
+        ready = {node for entry in served.values() for node in entry.endpoints}
     hosts = ready.union(it.node for it in endpoints) - {""}
     await report.add_findings(Concerns(hosts=hosts))
     silent = hosts & report.silent_nodes()
@@ -75,14 +78,15 @@ async def explain_serving(
                 label = "Announced since" if tenure.node else "Unannounced since"
                 report.say(label, _describe_tenure(tenure, is_only=len(report.addresses) == 1))
     outage = next((row for row in report.addresses if row["state"] == "unannounced"), None)
-    if outage:
+    is_idle = service is not None and not ready
+    if outage or (is_idle and any(len(entry.services) > 1 for entry in served.values())):
         report.findings = [it for it in report.findings if it.kind != SERVICE_UNANNOUNCED]
-        report.say("Reason", f"Clients cannot reach {outage['address']}: {outage['why']}.")
-        is_idle = (entry := served.get(outage["address"] or "")) and entry.reason == "NoEndpoints"
+        target, why = (outage["address"], outage["why"]) if outage else (name, "no endpoint is ready")
+        report.say("Reason", f"Clients cannot reach {target}: {why}.")
         if hosts and silent == hosts:
             report.say("Fix", f"Its pods are on {listed(sorted(hosts))}. {_SEE_FINDINGS}")
         elif is_idle:
-            report.say("Fix", _advise_on_pods(outage["users"][0]["name"], has_pods=bool(endpoints)))
+            report.say("Fix", _advise_on_pods(name, has_pods=bool(endpoints)))
     elif ready and ready <= silent:
         why = f"All its ready endpoints are on {listed(sorted(ready))}, where no daemon responds"
         report.say("Reason", f"{why}. Clients cannot reach it if the host is down too.")

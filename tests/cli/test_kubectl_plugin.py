@@ -174,9 +174,13 @@ def test_it_has_the_syntax_of_the_python_of_macos() -> None:
         ("echo Forbidden >&2; exit 1", "describe --namespace=shop web"),
     ],
 )
-def test_a_namespace_without_daemons_is_that_of_the_command(listing: str, expected: str, tmp_path: Path) -> None:
+def test_a_namespace_without_daemons_is_that_of_the_command(
+    listing: str, expected: str, tmp_path: Path
+) -> None:
     """`describe` then takes one more call of kubectl, and prints its output once."""
-    (tmp_path / "kubectl").write_text(f'#!/bin/sh\ncase "$*" in *"get pods"*) {listing};; *) echo "$*";; esac\n')
+    (tmp_path / "kubectl").write_text(
+        f'#!/bin/sh\ncase "$*" in *"get pods"*) {listing};; *) echo "$*";; esac\n'
+    )
     (tmp_path / "kubectl").chmod(0o755)
     command = [sys.executable, "-I", "-S", kubectl_plugin.__file__, "-n", "shop", "describe", "web"]
     environ = {"PATH": f"{tmp_path}:{os.environ['PATH']}"}

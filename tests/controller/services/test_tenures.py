@@ -38,7 +38,7 @@ class Leader:
         member: Any = {"removed": False, "seconds_in_state": 99}
         self.tenures.note_members([member | {"name": name, "state": it} for name, it in states.items()])
 
-    def poll(self, minute: int, node: str | None, mode: str = "layer2") -> str:
+    def poll(self, minute: int, node: str | None, mode: Any = "layer2") -> str:
         """Returns the condition's message after a poll."""
         self.tenures.note(announced(node), f"2027-01-08T10:0{minute}:00Z")
         service: Any = SimpleNamespace(item=self.item)

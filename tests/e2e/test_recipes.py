@@ -362,8 +362,9 @@ def test_replicas_get_their_fixed_ips(user: User) -> None:
 
 
 def test_pods_get_no_address_of_a_router_or_host(user: User) -> None:
-    """The gateway and the excluded addresses stay free, also on a VLAN that reuses a range."""
-    settings = ipam_setting("Create a network", "gateway") | ipam_setting("Create a network", "exclude")
+    """A route's gateway and the excluded addresses stay free, also on a VLAN that reuses a range."""
+    routes = [{"dst": "192.168.60.0/24", "gw": "192.168.50.1"}]
+    settings = {"routes": routes} | ipam_setting("Create a network", "exclude")
     ipam = json.loads(blocks(MULTUS_PAGE, "Use the same range on two VLANs")[0])["ipam"]
     user.apply_nad("vlan", ipam)
     user.wait_for_pool("nad.default.vlan", network="vlan20", ranges=["192.168.50.30-192.168.50.70"])

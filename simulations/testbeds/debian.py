@@ -29,6 +29,8 @@ _EXCLUDED_DIRECTORIES = ("doc", "info", "locale", "man")
 _KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
 _DOWNLOAD_WITH_DEPENDENCIES = ("install", "--download-only", "--no-install-recommends", "--yes")
 _CA_CERTIFICATES = "usr/local/share/ca-certificates"
+_APT_SETTINGS = ("Acquire::http::Proxy", "Acquire::https::Proxy", "Acquire::Check-Valid-Until")
+"""The apt settings that are copied to the new system, which uses the same mirrors as this machine."""
 _PIP_SETTINGS = ("index-url", "trusted-host", "proxy", "timeout", "default-timeout")
 """The pip settings that are copied to the new system. None of them refers to a file on this machine."""
 
@@ -41,8 +43,8 @@ def bootstrap(release: str, root: Path) -> None:
         subprocess.CalledProcessError: debootstrap failed. The exception contains its output.
     """
     mirror_urls = _local_mirrors()
-    proxies = _output("apt-config", "dump", "Acquire::http::Proxy", "Acquire::https::Proxy")
-    environ = {f"{scheme}_proxy": url for scheme, url in re.findall(r'(https?)::Proxy "(.+)"', proxies)}
+    settings = _output("apt-config", "dump", *_APT_SETTINGS)
+    environ = {f"{scheme}_proxy": url for scheme, url in re.findall(r'(https?)::Proxy "(.+)"', settings)}
     # debootstrap runs in its own mount namespace, so that its mounts disappear when it exits. Without a
     # mirror argument, it uses Debian's default mirror.
     command = ["unshare", "--mount", "debootstrap", "--variant=minbase", release, str(root)]
@@ -50,7 +52,7 @@ def bootstrap(release: str, root: Path) -> None:
     subprocess.run(command, check=True, capture_output=True, text=True, env={**os.environ, **environ})
     _write_sources(root, release, mirror_urls.get("Debian-Security"))
     _make_slim(root)
-    (root / "etc/apt/apt.conf.d/machine").write_text(proxies)
+    (root / "etc/apt/apt.conf.d/machine").write_text(settings)
     (root / "etc/pip.conf").write_text(pip_settings(_output(sys.executable, "-m", "pip", "config", "list")))
     if Path("/", _CA_CERTIFICATES).is_dir():
         shutil.copytree(Path("/", _CA_CERTIFICATES), root / _CA_CERTIFICATES, dirs_exist_ok=True)

@@ -14,13 +14,13 @@ FROM $BASE AS plugins
 RUN sed --in-place --expression='s/^Types: deb$/Types: deb deb-src/' \
       --expression='s/^Suites: trixie\( .*\)\?$/Suites: forky/' /etc/apt/sources.list.d/debian.sources \
  && apt-get update \
- && apt-get install --yes --no-install-recommends dpkg-dev golang-go \
+ && apt-get install --yes --no-install-recommends golang-go xz-utils \
       golang-github-containernetworking-plugins-dev golang-github-mattn-go-shellwords-dev \
       golang-github-networkplumbing-go-nft-dev golang-k8s-sigs-knftables-dev
-WORKDIR /go/src/github.com/containernetworking
-RUN apt-get source --only-source golang-github-containernetworking-plugins \
- && mv golang-github-containernetworking-plugins-*/ plugins \
- && cd plugins \
+# The -dev package has the plugins' libraries. Only the programs come from the source archive.
+WORKDIR /go/src/github.com/containernetworking/plugins
+RUN apt-get source --only-source --tar-only golang-github-containernetworking-plugins \
+ && tar --extract --file ./*.orig.tar.* --strip-components=1 --wildcards --no-wildcards-match-slash '*/plugins' \
  && CGO_ENABLED=0 GO111MODULE=off GOPATH=/go:/usr/share/gocode \
       go build -trimpath -ldflags="-s -w" -o /image/usr/lib/cni/ \
       ./plugins/main/ptp ./plugins/main/loopback ./plugins/meta/portmap \

@@ -101,7 +101,7 @@ def test_deleting_a_pool_does_not_search_other_allocations(cluster: MakeCluster,
 def test_deleting_a_pool_does_not_search_its_cooldowns(cluster: MakeCluster, steps: Steps) -> None:
     """Deleting a pool with a cooling address in each of its many ranges does not search the cooldowns."""
     found = []
-    for count in (SMALL, LARGE):
+    for count in (8 * SMALL, 8 * LARGE):  # with fewer, the linear costs would hide a square
         it = cluster()
         pool = many(count)
         it.form("a", pool)
@@ -122,9 +122,9 @@ def test_the_cost_of_an_idle_cluster_is_linear(cluster: MakeCluster, steps: Step
         it = cluster()
         it.form("ab", *pools_of(count))
         it.run(2)
-        it.allocate("a", "k")
-        it.answer("a", Release("k"))
-        found.append(steps(lambda it=it: it.run(3)))  # type: ignore[misc]
+        # Only the search is counted, because the cost of gossip would hide a square at these sizes.
+        search = it.hosts["a"].node._manager._defragmenter._queue_all
+        found.append(steps(lambda it=it, search=search: search(it.now)))  # type: ignore[misc]
     assert found[1] < LINEAR * LARGE / SMALL * found[0]
 
 

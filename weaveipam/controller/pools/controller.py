@@ -181,8 +181,8 @@ class PoolController:
             return DONE
         self._deletions.deleted.pop(key, None)  # the object has been created again
         pool = pool_name(item)
-        if patch := spec_migration(item, self._config.configured(pool)):
-            item = await self._objects.patch(item, patch)
+        if is_outdated(item):
+            item = await self._objects.patch(item, spec_migration(item, self._config.configured(pool)))
         first = self._index.of(pool)[0]
         if first != key:
             detail = f"{first[1]} already represents pool {pool}. Delete one of them"

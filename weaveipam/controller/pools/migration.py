@@ -24,14 +24,12 @@ def is_outdated(item: Object) -> bool:
 
 def spec_migration(item: Object, configured: Mapping[str, object]) -> Object:
     """
-    Returns the merge patch that replaces the reserved labels in a spec with fields, or {} if it has none.
+    Returns the merge patch that replaces the reserved labels in an outdated spec with fields.
 
     Args:
         item: The WeavePool. The patch counts as an edit, so its pool then gets the spec.
         configured: The pool's table in the daemons' configuration.
     """
-    if not is_outdated(item):
-        return {}
     before, labels = item["spec"], item["spec"]["labels"]
     spec: Object = {"labels": dict.fromkeys(_SETTING_LABELS)}
     if labels.get(BGP_LABEL) == "true" and before.get("services") == "none":

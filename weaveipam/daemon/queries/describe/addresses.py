@@ -1,4 +1,4 @@
-"""Describes one address: who uses it, who did before, and which rule keeps it from being allocated."""
+"""Describes one address: its current and previous users, and the rule that prevents its allocation."""
 
 from __future__ import annotations
 

@@ -51,7 +51,7 @@ async def _with_reason_of_wait(report: Report, name: str, service: Workload) -> 
     """Adds the findings about a pending Service, and returns the Service with the controller's reason."""
     checked = await report.add_findings(Concerns(services=[name]))
     report.findings = [it for it in report.findings if it.kind not in (PENDING, CONTROLLER_DOWN)]
-    for wait in (it for it in checked.waits if it.service == name):
+    if wait := next((it for it in checked.waits if it.service == name), None):
         # The finding about a full pool knows where that pool is defined.
         fix = _SEE_FINDINGS if any(it.kind == POOL_FULL for it in report.findings) else wait.advice
         return service._replace(reason=f"{wait.why[:1].upper()}{wait.why[1:]}.", fix=fix)
@@ -116,7 +116,7 @@ def _advise_on_pods(service: str, *, has_pods: bool) -> str:
 
 
 async def describe_pod(report: Report, name: str) -> bool:
-    """Describes the pod `NAMESPACE/NAME`. On Kubernetes, only the pod's node is asked."""
+    """Describes the pod `NAMESPACE/NAME`. On Kubernetes, its allocations come from its node."""
     holders = report.holders
     pod = await report.read_kubernetes(lambda reader: reader.read_pod(name))
     if pod is None:

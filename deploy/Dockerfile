@@ -20,7 +20,8 @@ RUN sed --in-place --expression='s/^Types: deb$/Types: deb deb-src/' \
 # The -dev package has the plugins' libraries. Only the programs come from the source archive.
 WORKDIR /go/src/github.com/containernetworking/plugins
 RUN apt-get source --only-source --tar-only golang-github-containernetworking-plugins \
- && tar --extract --file ./*.orig.tar.* --strip-components=1 --wildcards --no-wildcards-match-slash '*/plugins' \
+ && tar --extract --file ./*.orig.tar.* --strip-components=1 \
+      --wildcards --no-wildcards-match-slash '*/plugins' \
  && CGO_ENABLED=0 GO111MODULE=off GOPATH=/go:/usr/share/gocode \
       go build -trimpath -ldflags="-s -w" -o /image/usr/lib/cni/ \
       ./plugins/main/ptp ./plugins/main/loopback ./plugins/meta/portmap \

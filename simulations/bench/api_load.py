@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-import os
 import re
 import time
 from collections.abc import Awaitable
@@ -23,7 +22,7 @@ from ring.ring import Peer
 from simulations.bench.bench import Bench
 from simulations.bench.claims import for_each
 from simulations.bench.results import Row, Table
-from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
+from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.announcing_cluster import create_service, create_slice
 from simulations.testbeds.installation import NAMESPACE, apply, install, slice_of
 from weaveipam.config.config import load
@@ -102,9 +101,6 @@ def measure(bench: Bench, sizes: Sizes | None = None) -> list[Table]:
     Raises:
         FileNotFoundError: the Kubernetes binaries are not installed.
     """
-    missing = {*PROGRAMS} - find_programs(os.environ).keys()
-    if missing:
-        raise FileNotFoundError(f"not found in $KUBEBUILDER_ASSETS or on PATH: {', '.join(sorted(missing))}")
     defaults = Sizes()
     sizes = sizes or Sizes(
         bench.scaled(defaults.nodes), bench.scaled(defaults.pods), bench.scaled(defaults.daemons)

@@ -19,7 +19,7 @@ from simulations.bench.bench import Bench, FailedError
 from simulations.bench.load_balancers import LoadBalancer, MetalLB, Weaveipam
 from simulations.bench.results import Row, Table
 from simulations.testbeds import metallb
-from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
+from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.announcing_cluster import PORT, AnnouncingCluster, create_slice
 from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.hosts.place import within
@@ -201,8 +201,6 @@ def _measure_product(bench: Bench, kind: type[LoadBalancer]) -> dict[Reading, fl
 
 def measure(bench: Bench) -> list[Table]:
     """Measures weaveipam, and MetalLB if its binaries are supplied. Raises FailedError or OSError."""
-    if missing := {*PROGRAMS} - find_programs(os.environ).keys():
-        raise FailedError(f"not found in $KUBEBUILDER_ASSETS or on PATH: {', '.join(sorted(missing))}")
     if why := why_unavailable():
         raise FailedError(why)
     ours = _measure_product(bench, Weaveipam)

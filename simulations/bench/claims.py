@@ -8,7 +8,6 @@ reuse `run_controllers` and `for_each`.
 from __future__ import annotations
 
 import asyncio
-import os
 import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import AsyncExitStack, aclosing
@@ -20,7 +19,7 @@ from ring.address import format_address, parse_cidr
 from simulations.bench.bench import Bench
 from simulations.bench.daemons import single_daemon, start
 from simulations.bench.results import Row, Table
-from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
+from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.cluster_api import definitions
 from simulations.testbeds.installation import NAMESPACE, apply, define
 from weaveipam.client.internal_client import InternalClient
@@ -59,9 +58,6 @@ def measure(bench: Bench, in_use: Sequence[int] = IN_USE) -> list[Table]:
     Raises:
         FileNotFoundError: the Kubernetes binaries are not installed.
     """
-    missing = {*PROGRAMS} - find_programs(os.environ).keys()
-    if missing:
-        raise FileNotFoundError(f"not found in $KUBEBUILDER_ASSETS or on PATH: {', '.join(sorted(missing))}")
     folder = bench.directory / "kubernetes"
     folder.mkdir()
     with ApiServer(folder) as server, single_daemon(bench.directory) as daemon:

@@ -9,7 +9,6 @@ benchmark also measures the traffic and CPU usage of idle nodes.
 
 from __future__ import annotations
 
-import os
 import random
 import shutil
 import signal
@@ -25,7 +24,7 @@ from typing import NamedTuple
 
 from simulations.bench.bench import Bench
 from simulations.bench.results import Row, Table
-from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
+from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.announcing_cluster import AnnouncingCluster
 from simulations.testbeds.hosts.callers import OPEN
 from simulations.testbeds.hosts.keepalived import PROGRAM, Keepalived
@@ -122,8 +121,6 @@ def measure(bench: Bench, counts: Sequence[int] = NODES) -> list[Table]:
     Raises:
         OSError: keepalived or the Kubernetes binaries are missing, or network namespaces are unavailable.
     """
-    if missing := {*PROGRAMS} - find_programs(os.environ).keys():
-        raise FileNotFoundError(f"not found in $KUBEBUILDER_ASSETS or on PATH: {', '.join(sorted(missing))}")
     if shutil.which(PROGRAM) is None:
         raise FileNotFoundError("keepalived is missing: apt-get install keepalived")
     if why := why_unavailable():

@@ -8,7 +8,6 @@ the columns of one run. See `simulations.scale.large_cluster` for what is real i
 from __future__ import annotations
 
 import asyncio
-import os
 import tempfile
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
@@ -21,7 +20,6 @@ from simulations.bench.bench import Bench, FailedError
 from simulations.bench.results import Row, Table
 from simulations.scale.cluster_objects import set_endpoints
 from simulations.scale.large_cluster import LEADER, WORKER, LargeCluster, add_hosts
-from simulations.testbeds.apiserver import PROGRAMS, find_programs
 from simulations.testbeds.hosts.namespaces import Lab, why_unavailable
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.processes import cpu_s, memory_bytes
@@ -89,8 +87,6 @@ def run_with_hosts(bench: Bench, work: Callable[[Path, Lab], Coroutine[None, Non
     """
     if reason := why_unavailable():
         raise FailedError(reason)
-    if missing := {*PROGRAMS} - find_programs(os.environ).keys():
-        raise FailedError(f"not found in $KUBEBUILDER_ASSETS or on PATH: {', '.join(sorted(missing))}")
     directory = Path(tempfile.mkdtemp(prefix="", dir=bench.directory))
     with Lab() as lab:
         return within(add_hosts(lab), lambda: asyncio.run(work(directory, lab)))

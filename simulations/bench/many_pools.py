@@ -31,7 +31,7 @@ from simulations.bench.claims import CLAIM_NAMESPACE, MANIFEST, for_each
 from simulations.bench.claims import POOLS as MACHINE_POOLS
 from simulations.bench.daemons import single_daemon, start
 from simulations.bench.results import Row, Table
-from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
+from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.cluster_api import definitions
 from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.installation import MANIFESTS, NAMESPACE, apply, define
@@ -90,9 +90,6 @@ def _run_with_server(bench: Bench, benchmark: Callable[[_Testbed], Awaitable[Tab
     Raises:
         FileNotFoundError: the Kubernetes binaries are not installed.
     """
-    missing = {*PROGRAMS} - find_programs(os.environ).keys()
-    if missing:
-        raise FileNotFoundError(f"not found in $KUBEBUILDER_ASSETS or on PATH: {', '.join(sorted(missing))}")
     (bench.directory / "kubernetes").mkdir()
     with ApiServer(bench.directory / "kubernetes") as server:
         return [asyncio.run(_measure(bench, server.kubeconfig, benchmark))]

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import os
 import time
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
@@ -20,7 +19,7 @@ from simulations.bench.claims import run_controllers
 from simulations.bench.daemons import single_daemon, start
 from simulations.bench.results import Row, Table
 from simulations.bench.services import MANIFEST
-from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
+from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.installation import apply
 from weaveipam.controller.log import Log
 from weaveipam.controller.manager import Manager
@@ -49,9 +48,6 @@ def measure(bench: Bench, counts: Sequence[int] = COUNTS) -> list[Table]:
     Raises:
         FileNotFoundError: the Kubernetes binaries are not installed.
     """
-    missing = {*PROGRAMS} - find_programs(os.environ).keys()
-    if missing:
-        raise FileNotFoundError(f"not found in $KUBEBUILDER_ASSETS or on PATH: {', '.join(sorted(missing))}")
     (bench.directory / "kubernetes").mkdir()
     with ApiServer(bench.directory / "kubernetes") as server, single_daemon(bench.directory) as daemon:
         start(daemon)

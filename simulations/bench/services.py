@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import time
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
@@ -14,7 +13,7 @@ from simulations.bench.bench import Bench
 from simulations.bench.claims import for_each, run_controllers
 from simulations.bench.daemons import single_daemon, start
 from simulations.bench.results import Row, Table
-from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
+from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.installation import apply
 from weaveipam.controller.log import Log
 from weaveipam.controller.services import controller
@@ -43,9 +42,6 @@ def measure(bench: Bench, in_use: Sequence[int] = IN_USE) -> list[Table]:
     Raises:
         FileNotFoundError: the Kubernetes binaries are not installed.
     """
-    missing = {*PROGRAMS} - find_programs(os.environ).keys()
-    if missing:
-        raise FileNotFoundError(f"not found in $KUBEBUILDER_ASSETS or on PATH: {', '.join(sorted(missing))}")
     timings = asyncio.run(_measure(bench, in_use))
     medians = [median(times) for times in timings]
     rows = [

@@ -59,10 +59,13 @@ class ApiServer:
     def __init__(
         self, folder: Path, environ: Mapping[str, str] = os.environ, flags: Sequence[str] = ()
     ) -> None:
+        """Raises FileNotFoundError if one of `PROGRAMS` is missing."""
         self._folder = folder
         self._flags = flags
         """Extra flags for every start of the API server."""
         self._programs = find_programs(environ)
+        if missing := [name for name in PROGRAMS if name not in self._programs]:
+            raise FileNotFoundError(f"not found in $KUBEBUILDER_ASSETS or on PATH: {', '.join(missing)}")
         self._port, self._etcd_port, self._etcd_peer_port = (free_port() for _ in range(3))
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         self.kubeconfig = folder / "kubeconfig"

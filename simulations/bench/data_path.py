@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import socket
 import struct
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
@@ -41,6 +41,14 @@ class Costs(NamedTuple):
     chunk_s: float
     round_trip_s: float
     connection_s: float
+
+
+READINGS: Sequence[tuple[str, str, Callable[[float], float]]] = (
+    ("throughput", "Gbit/s", lambda seconds: 8e-9 * CHUNK_BYTES / seconds),
+    ("round trip", "s", float),
+    ("new connections", "/s", lambda seconds: 1 / seconds),
+)
+"""For each field of `Costs`, the text and unit of its row, and the conversion to that unit."""
 
 
 @contextmanager
@@ -97,21 +105,23 @@ def measure(bench: Bench) -> list[Table]:
         for number, (name, build) in enumerate(builders.items()):
             bench.progress(f"starting {name}")
             (directory := bench.directory / str(number)).mkdir()
-            client, server = build(stack, directory)
+            paths[name] = build(stack, directory)
+        return [_table(compare_paths(bench, paths))]
+
+
+def compare_paths(bench: Bench, paths: Mapping[str, Sequence[Endpoint]]) -> list[dict[str, Costs]]:
+    """Times the path between each client and its server in turn, and returns each round's costs by name."""
+    with ExitStack() as stack:
+        timers = {}
+        for name, (client, server) in paths.items():
             listener = within(server.namespace, partial(socket.create_server, (server.address, 0)))
-            paths[name] = client.namespace, partial(time_round, stack.enter_context(listener))
-        rounds = [{name: within(*path) for name, path in paths.items()} for _ in range(bench.scaled(ROUNDS))]
-    return [_table(rounds)]
+            timers[name] = client.namespace, partial(time_round, stack.enter_context(listener))
+        return [{name: within(*timer) for name, timer in timers.items()} for _ in range(bench.scaled(ROUNDS))]
 
 
 def _table(rounds: list[dict[str, Costs]]) -> Table:
     columns, rows = (OURS, FLANNEL, BARE), []
-    readings: list[tuple[str, str, Callable[[float], float]]] = [
-        ("throughput", "Gbit/s", lambda seconds: 8e-9 * CHUNK_BYTES / seconds),
-        ("round trip", "s", float),
-        ("new connections", "/s", lambda seconds: 1 / seconds),
-    ]
-    for index, (text, unit, convert) in enumerate(readings):
+    for index, (text, unit, convert) in enumerate(READINGS):
         values = {name: convert(median(it[name][index] for it in rounds)) for name in rounds[0]}
         speeds = {name: median(it[name][index] / it[OURS][index] for it in rounds) for name in rounds[0]}
         rows += [

@@ -31,6 +31,8 @@ class Endpoint(NamedTuple):
 
     namespace: str
     address: str
+    host: str
+    """The network namespace of its node."""
 
 
 def weaveipam_pods(stack: ExitStack, directory: Path) -> list[Endpoint]:
@@ -55,13 +57,15 @@ def flannel_pods(flanneld: Path, stack: ExitStack, directory: Path) -> list[Endp
     hosts = [lab.add(f"node-{number}", 0, number) for number in (1, 2)]
     _ip(lab.switch, "link set lo up")
     urls = (f"--listen-client-urls={url}", f"--advertise-client-urls={url}")
-    _start(stack, lab.switch, "etcd", f"--data-dir={directory / 'etcd'}", *urls)
-    _wait(lambda: within(hosts[0], _configure_flannel), "etcd did not start")
+    start_process(stack, lab.switch, "etcd", f"--data-dir={directory / 'etcd'}", *urls)
+    wait_for(lambda: within(hosts[0], _configure_flannel), "etcd did not start")
     pods = []
     for host in hosts:
         file = directory / f"{host}.env"
-        _start(stack, host, str(flanneld), "--ip-masq", f"--etcd-endpoints={url}", f"--subnet-file={file}")
-        _wait(file.exists, "flanneld got no subnet")
+        start_process(
+            stack, host, str(flanneld), "--ip-masq", f"--etcd-endpoints={url}", f"--subnet-file={file}"
+        )
+        wait_for(file.exists, "flanneld got no subnet")
         gateway = dict(line.split("=") for line in file.read_text().split())["FLANNEL_SUBNET"]
         ipam = _host_local(directory, gateway.replace(".1/", ".0/"))
         bridge = {"type": "bridge", "hairpinMode": True, "isDefaultGateway": True, "ipam": ipam}
@@ -92,7 +96,7 @@ def _add_pod(lab: Segments, host: str, directory: Path, plugin: Mapping[str, obj
         json.dumps({"cniVersion": "1.0.0", "name": "pods", "plugins": [{**plugin, "mtu": POD_MTU}]})
     )
     result = ConflistRunner(path, (directory, *PLUGIN_DIRECTORIES), host).add(Attachment(pod.name, str(pod)))
-    return Endpoint(pod.name, addresses_of(result)[0].partition("/")[0])
+    return Endpoint(pod.name, addresses_of(result)[0].partition("/")[0], host)
 
 
 def _configure_flannel() -> bool:
@@ -106,11 +110,12 @@ def _configure_flannel() -> bool:
 
 
 def _connected(pods: list[Endpoint]) -> list[Endpoint]:
-    _wait(lambda: ping(pods[0].namespace, pods[1].address), "the pods do not reach each other")
+    wait_for(lambda: ping(pods[0].namespace, pods[1].address), "the pods do not reach each other")
     return pods
 
 
-def _wait(condition: Callable[[], object], failure: str) -> None:
+def wait_for(condition: Callable[[], object], failure: str) -> None:
+    """Waits until the condition is true, or raises FailedError with this message."""
     try:
         wait_until(condition, timeout_s=_START_S)
     except WaitTimeoutError as error:
@@ -121,6 +126,8 @@ def _ip(namespace: str, command: str) -> None:
     subprocess.run(["ip", "-netns", namespace, *command.split()], check=True)
 
 
-def _start(stack: ExitStack, namespace: str, *command: str) -> None:
+def start_process(stack: ExitStack, namespace: str, *command: str) -> int:
+    """Runs a command in a network namespace until the stack is closed, and returns its PID."""
     process = within(namespace, lambda: subprocess.Popen(command, stderr=subprocess.DEVNULL))
     stack.callback(stack.enter_context(process).kill)
+    return process.pid

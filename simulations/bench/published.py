@@ -144,6 +144,13 @@ The parts are not always measured together, so compare absolute times only betwe
             },
         ),
         Excerpt(
+            title="NetworkPolicy enforcement",
+            rows={
+                ("NetworkPolicy enforcement", text): text.capitalize()
+                for text in ("throughput", "round trip", "new connections", "memory of kube-router")
+            },
+        ),
+        Excerpt(
             title="Compared with MetalLB",
             rows=_rows(
                 "Beside MetalLB",

@@ -13,6 +13,7 @@ import socket
 import threading
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -108,19 +109,21 @@ class PodCluster(Closable):
     def _add_host(self, name: str, number: int) -> str:
         """Adds a host that can reach the API server, and returns the name of its namespace."""
         host = self.lab.add(name, 0, number)
-        serve(self._stack, host, ("::", self._port), self._forward)
+        proxy = partial(forward, self._port, is_open=lambda: self.has_api_server)
+        serve(self._stack, host, ("::", self._port), proxy)
         return host
 
-    def _forward(self, downstream: socket.socket) -> None:
-        """Proxies a connection from a host's namespace to the API server outside it."""
-        with socket.create_connection(("127.0.0.1", self._port)) as upstream:
-            for end in (downstream, upstream):
-                end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            while self.has_api_server:
-                for source in select.select([downstream, upstream], [], [], 0.2)[0]:
-                    if not (data := source.recv(1 << 16)):
-                        return
-                    (upstream if source is downstream else downstream).sendall(data)
+
+def forward(port: int, downstream: socket.socket, is_open: Callable[[], bool] = lambda: True) -> None:
+    """Proxies a connection from a host's namespace to a loopback port outside it, while `is_open` holds."""
+    with socket.create_connection(("127.0.0.1", port)) as upstream:
+        for end in (downstream, upstream):
+            end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        while is_open():
+            for source in select.select([downstream, upstream], [], [], 0.2)[0]:
+                if not (data := source.recv(1 << 16)):
+                    return
+                (upstream if source is downstream else downstream).sendall(data)
 
 
 def serve(

@@ -44,6 +44,9 @@ POLICY = {
     "metadata": {"name": "allow-all", "namespace": "default"},
     "spec": {"podSelector": {}, "ingress": [{}]},
 }
+LOCAL_POOL = ",".join(
+    f"services.pools[0].{value}" for value in ("name=lan", "services=local", f"ranges[0]={SERVICE_ADDRESS}")
+)
 UPGRADE = "helm upgrade weaveipam deploy/helm/weaveipam -n kube-system --reset-then-reuse-values"
 
 
@@ -173,8 +176,7 @@ def test_each_feature_works_alone(user: User) -> None:
         start_pod_network(user, node)
     workload.apply(user.cluster, [NAD_CRD])
     (commands,) = sections()["Install beside another pod network"]
-    pool = f"services.pools[0].name=lan,services.pools[0].ranges[0]={SERVICE_ADDRESS}"
-    user.run(commands.replace("secondaryNetworks.enabled=true", pool))
+    user.run(commands.replace("secondaryNetworks.enabled=true", LOCAL_POOL))
     user.run("kubectl create service loadbalancer web --tcp=80")
     wait_for_service(user)
     user.repeat(f"{WEAVEIPAM} check --all")
@@ -204,8 +206,7 @@ def test_the_port_filter_survives_a_rollout_but_not_an_uninstall(user: User) -> 
     for each in user.nodes:
         start_pod_network(user, each)
     (commands,) = sections()["Install beside another pod network"]
-    pool = f"services.pools[0].name=lan,services.pools[0].ranges[0]={SERVICE_ADDRESS}"
-    user.run(commands.replace("secondaryNetworks.enabled=true", pool))
+    user.run(commands.replace("secondaryNetworks.enabled=true", LOCAL_POOL))
     user.run("kubectl create service loadbalancer web --tcp=80")
     wait_for_service(user)
     # kube-proxy's IPVS mode would give the node the address.

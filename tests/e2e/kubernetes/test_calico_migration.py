@@ -72,7 +72,8 @@ def import_addresses(user: User) -> None:
     with disruption_check.pinging(user.cluster, observe.pods(user.cluster), print):
         user.run(
             "helm install weaveipam deploy/helm/weaveipam -n kube-system "
-            "--set image.repository=registry.example.org/weaveipam --set-file podNetwork.config=config.toml"
+            "--set image.repository=registry.example.org/weaveipam --set-file podNetwork.config=config.toml "
+            + re.findall(r"`(--set podNetwork\..*?)`", GUIDE.read_text())[0]
         )
         for node in user.nodes:
             user.repeat(f"kubectl weaveipam --node {node.name} status | grep -w ready")

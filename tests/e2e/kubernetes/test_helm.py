@@ -9,8 +9,11 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from itertools import cycle
 from pathlib import Path
+from threading import Event
 from typing import Any
 
 import pytest
@@ -35,6 +38,7 @@ from support.kubernetes_page import (
     user_of_new_cluster,
 )
 from support.load_balancer import holders
+from support.product_images import SHIPPED_KUBE_ROUTER, kube_router_binaries, load_image
 from support.releases import PREVIOUS, check_out
 from weaveipam import __version__
 
@@ -97,6 +101,14 @@ EDITS = {
     "fast": ("manual", {"manual": False}),
 }
 """For each pool, a setting in the daemons' definition, and the edit that restores its default."""
+POLICY = """
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: guarded}
+spec:
+  podSelector: {matchLabels: {server: guarded}}
+  ingress: [{from: [{podSelector: {matchLabels: {app: sticky}}}]}]
+"""
 _SAVE_IMAGE = """
 import pathlib, sys
 from simulations.testbeds.kubernetes.image import Image
@@ -113,9 +125,12 @@ def user(tmp_path: Path) -> Iterator[User]:
 
 
 @pytest.fixture
-def user_with_dns(tmp_path: Path) -> Iterator[User]:
-    """The same user, whose pods expect a name server."""
-    with user_of_new_cluster("helm", 3, tmp_path, variant=Variant(has_dns=True)) as user:
+def user_with_dns(tmp_path: Path, has_enforcer: bool) -> Iterator[User]:
+    """A user of three nodes whose pods expect a name server. The nodes may have kube-router's image."""
+    binaries = kube_router_binaries() if has_enforcer else []
+    with user_of_new_cluster("helm", 3, tmp_path, variant=Variant(has_dns=True), with_enforcer=True) as user:
+        if has_enforcer:
+            load_image(user, SHIPPED_KUBE_ROUTER, binaries)
         yield user
 
 
@@ -216,8 +231,11 @@ def test_a_release_is_installed_changed_and_removed(user: User) -> None:
 def sync(user: User, values: dict[str, Any]) -> None:
     """Applies values with the commands of the page. As Argo CD does, it leaves out Leases."""
     render, apply = sections()["Deploy from a CI pipeline"][0].split("\n", 1)
-    image = {"image": {"repository": "registry.example.org/weaveipam"}}
-    (user.checkout / "values.yaml").write_text(yaml.safe_dump(image | values))
+    required = {
+        "image": {"repository": "registry.example.org/weaveipam"},
+        "podNetwork": {"enabled": True, **values.get("podNetwork", {})},
+    }
+    (user.checkout / "values.yaml").write_text(yaml.safe_dump(values | required))
     user.run(render)
     file = user.checkout / "weaveipam.yaml"
     objects = [item for item in yaml.safe_load_all(file.read_text()) if item and item["kind"] != "Lease"]
@@ -268,7 +286,8 @@ def test_what_is_in_git_is_what_runs(user: User) -> None:
         _, address = start_server(user, "web", "node-3")
         user.repeat(f"kubectl exec client -- ping -6 -c1 -W5 {address}")
 
-        values["services"] = {"enabled": True, "pools": [{"name": "lan", "ranges": [lan]}]}
+        pool = {"name": "lan", "ranges": [lan], "services": "layer2"}
+        values["services"] = {"enabled": True, "pools": [pool]}
         sync(user, values)
         user.run("kubectl expose pod web --type=LoadBalancer --port=80")
         user.repeat("kubectl get service web | grep 192.0.2.200")
@@ -383,10 +402,12 @@ def drain_and_uncordon(user: User, node: Node) -> None:
     user.run(f"kubectl uncordon {node.name}")
 
 
-def install_previous_with_pools(user: User) -> None:
+def install_previous_with_pools(user: User, *, has_enforcer: bool) -> None:
     """Installs the previous release with Services, and creates all pools and the reservation."""
     load_previous_release(user)
     install = "helm install weaveipam deploy/helm/weaveipam -n kube-system --set services.enabled=true"
+    if has_enforcer:
+        install += ",networkPolicy.enabled=true"
     user.run(f"cd previous; {install}; {ROLLOUT}")
     create_objects(user)
     user.apply(POOLS)
@@ -399,6 +420,63 @@ def start_echo_server(user: User) -> None:
     pod["spec"]["containers"][0]["command"] = ["nc", "-ll", "-p", "7", "-e", "cat"]
     workload.apply(user.cluster, [pod])
     user.run("kubectl expose pod echo --name=waiting --type=LoadBalancer --port=7")
+
+
+def connect_to_new_service(user: User, number: int) -> socket.socket:
+    """Exposes the pod `echo` on this address of the pool `lan`, counted from 0, and connects from outside."""
+    address = f"192.0.2.{200 + number}"
+    expose = f"kubectl expose pod echo --name=echo-{number} --type=LoadBalancer --port=7"
+    user.run(f"{expose} --load-balancer-ip={address}")
+    connect = partial(socket.create_connection, (address, 7), 5)
+    return wait_until(
+        partial(in_network, user.cluster.network.control, connect), ignoring=(OSError,), timeout_s=300
+    )
+
+
+def check_echoes(user: User, connections: list[socket.socket]) -> None:
+    """Each connection is still open, and only the node of the pod `echo` announces its address."""
+    for connection in connections:
+        connection.sendall(b"x")
+        assert b"x" == connection.recv(1)
+        found = holders(user.cluster, user.nodes, connection.getpeername()[0])
+        assert ["node-2"] == [node.name for node in found]
+
+
+def move_sticky_pod(user: User, node: Node) -> str:
+    """Creates or recreates the pod `sticky` on a node, and returns its address."""
+    pod = workload.sticky_pod("sticky", node.name)
+    pod["metadata"]["labels"] = {"app": "sticky"}
+    user.run("kubectl delete pod sticky --ignore-not-found")
+    workload.apply(user.cluster, [pod])
+    user.run("kubectl wait --for=condition=Ready pod/sticky --timeout=4m")
+    return user.run("kubectl get pod sticky -o jsonpath={.status.podIP}")
+
+
+@contextlib.contextmanager
+def guarding(user: User, server: str, *, has_enforcer: bool) -> Iterator[None]:
+    """While the context is open, the pod `echo` reaches the server never, or always without an enforcer."""
+    (pod,) = (pod for pod in observe.pods(user.cluster) if pod.name == "default/echo")
+    namespace = observe.network_namespace(user.cluster.node(2), pod)
+    stop = Event()
+
+    def is_denied() -> bool:
+        return probes.fetch(namespace, server, 80, 0.5 if has_enforcer else 10) is not None
+
+    def collect() -> set[bool]:
+        results = set()
+        while not stop.wait(0.1):
+            results.add(is_denied())
+        return results
+
+    user.apply(POLICY)
+    wait_until(lambda: is_denied() == has_enforcer, timeout_s=120)
+    with ThreadPoolExecutor(1) as thread:
+        results = thread.submit(collect)
+        try:
+            yield
+        finally:
+            stop.set()
+    assert {has_enforcer} == results.result()
 
 
 def expose_cluster_dns(user: User) -> None:
@@ -435,10 +513,10 @@ def fail_over_cluster_dns(user: User) -> None:
 
 
 def check_pool_rules(user: User) -> None:
-    """All pools are ready, and the Service `waiting` is the only problem."""
+    """All pools are ready. The only problems are the Service `waiting`, and a policy without an enforcer."""
     user.run("kubectl wait --for=condition=Ready weavepools --all --timeout=4m")
     kinds = f"{WEAVEIPAM} check --all -o jsonpath='{{[*].kind}}' | tr ' ' '\\n' | sort -u"
-    user.repeat(f'test "$({kinds})" = service-pending')
+    user.repeat(f'test "$({kinds} | grep -v policies-not-enforced)" = service-pending')
     assert "<pending>" in user.run("kubectl get service waiting")
 
 
@@ -454,49 +532,45 @@ def edit_pools(user: User) -> None:
         user.run(f"kubectl patch weavepool {name} --type=merge -p '{json.dumps({'spec': change})}'")
         wait_until(partial(has, name, setting), accept=operator.not_, timeout_s=120, pause_s=1)
     user.repeat("kubectl get service waiting | grep -F 192.0.2.205")
-    user.repeat(f"{WEAVEIPAM} check --all")
 
 
 @needs_coredns
-def test_a_connection_outlasts_an_upgrade_and_a_rollback(user_with_dns: User) -> None:
+@pytest.mark.parametrize("has_enforcer", [False, True], ids=["no-enforcer", "enforcer"])
+def test_a_connection_outlasts_an_upgrade_and_a_rollback(user_with_dns: User, has_enforcer: bool) -> None:
     """
     A `layer2` address keeps its node and its connection, also while nodes of both releases are drained.
 
     Names are resolved throughout, and after a failover. A Service that no pool may serve waits throughout,
-    until the pools are edited after a second upgrade.
+    until the pools are edited after a second upgrade. A sticky pod takes its address from node to node, and
+    a NetworkPolicy stays in force, or stays dormant.
     """
     user = user_with_dns
     commands, rollback = sections()["Upgrade"]
     upgrade = f"{commands.splitlines()[0]} --set image.repository=registry.example.org/weaveipam"
-    addresses = [f"192.0.2.{number}" for number in range(200, 205)]
     connections: list[socket.socket] = []
     stack = contextlib.ExitStack()
 
     def add_connection() -> None:
-        name, address = f"echo-{len(connections)}", addresses[len(connections)]
-        user.run(
-            f"kubectl expose pod echo --name={name} --type=LoadBalancer --port=7 --load-balancer-ip={address}"
-        )
-        connect = partial(socket.create_connection, (address, 7), 5)
-        connection = wait_until(
-            partial(in_network, user.cluster.network.control, connect), ignoring=(OSError,), timeout_s=300
-        )
-        connections.append(stack.enter_context(connection))
+        connections.append(stack.enter_context(connect_to_new_service(user, len(connections))))
 
     def check_connections() -> None:
-        for connection in connections:
-            connection.sendall(b"x")
-            assert b"x" == connection.recv(1)
-            found = holders(user.cluster, user.nodes, connection.getpeername()[0])
-            assert ["node-2"] == [node.name for node in found]
+        check_echoes(user, connections)
         check_names(user)
+        assert sticky == move_sticky_pod(user, next(nodes))
+        user.repeat(f"kubectl exec sticky -- nc -w 3 {guarded} 80 -e true")
 
-    install_previous_with_pools(user)
+    install_previous_with_pools(user, has_enforcer=has_enforcer)
     start_echo_server(user)
     workload.start(user.cluster, WORKLOAD_PODS)
     expose_cluster_dns(user)
+    nodes = cycle(user.nodes)
+    sticky = move_sticky_pod(user, next(nodes))
+    (guarded,) = start_server(user, "guarded", "node-2")
+    if not has_enforcer:
+        assert "set networkPolicy.enabled=false" in user.run(upgrade, fails=True)
+        upgrade += ",networkPolicy.enabled=false"
 
-    with stack:
+    with stack, guarding(user, guarded, has_enforcer=has_enforcer):
         add_connection()
         user.run(upgrade)
         pause_rollout(user)
@@ -523,6 +597,8 @@ def test_a_connection_outlasts_an_upgrade_and_a_rollback(user_with_dns: User) ->
             check_connections()
         edit_pools(user)
         check_connections()
+    user.run("kubectl delete networkpolicy guarded")
+    user.repeat(f"{WEAVEIPAM} check --all")
     assert [] == checks.wait_healthy(user.cluster, WORKLOAD_PODS)
     assert [] == checks.wait_no_leaks(user.cluster)
 
@@ -548,7 +624,9 @@ def test_the_previous_release_is_adopted(user: User) -> None:
         user.run("helm uninstall weaveipam -n kube-system")
         user.run("kubectl -n kube-system wait --for=delete pod --all --timeout=4m")
         install = sections()["Install"][0].partition("\\\n")[0]
-        user.run(f"{install} --set-file podNetwork.config=config.toml\n{ROLLOUT}")
+        user.run(
+            f"{install} --set podNetwork.enabled=true --set-file podNetwork.config=config.toml; {ROLLOUT}"
+        )
     assert (before, sealed) == (belongings(user), key(user))
     assert json.loads(user.run(f"{WEAVEIPAM} status -o json"))["sealed"]
     user.repeat(f"{WEAVEIPAM} check --all")

@@ -16,7 +16,7 @@ from simulations.testbeds.kubernetes.layout import Variant
 from support.chart import needs_helm
 from support.cluster_dns import needs_coredns, start_cluster_dns
 from support.kubernetes_page import WEAVEIPAM, User, user_of_new_cluster
-from support.product_images import KUBE_ROUTER, kube_router_binaries, load_image
+from support.product_images import SHIPPED_KUBE_ROUTER, kube_router_binaries, load_image
 from support.supplied import supplied
 from support.upstream import images, network
 from support.upstream.suite import DIRECTORY, Selection, run_suite
@@ -52,16 +52,18 @@ EXPECTED_FAILURES = {
 """The reason for each failure that is accepted, by a part of the test's name."""
 
 POD_CIDRS = ("10.32.0.0/13", "fd00:32::/64")
-LAYER2 = {"services": {"enabled": True, "pools": [{"name": "lan", "ranges": ["192.0.2.100-192.0.2.199"]}]}}
+LAN = {"name": "lan", "ranges": ["192.0.2.100-192.0.2.199"], "services": "layer2"}
+LAYER2 = {"services": {"enabled": True, "pools": [LAN]}}
 
 
 @contextmanager
 def new_cluster(directory: Path, proxy_mode: str = "iptables") -> Iterator[User]:
-    """Runs three nodes that have the suite's images, but no pod network yet."""
-    binaries = supplied(DIRECTORY)
+    """Runs three nodes that have the images of the suite and of kube-router, but no pod network yet."""
+    binaries, kube_router = supplied(DIRECTORY), kube_router_binaries()
     images.find_tools()
     variant = Variant(proxy_mode, is_dual_stack=True, has_dns=True, pod_cidrs=",".join(POD_CIDRS))
-    with user_of_new_cluster("upstream", 3, directory, NAME, variant) as user:
+    with user_of_new_cluster("upstream", 3, directory, NAME, variant, with_enforcer=True) as user:
+        load_image(user, SHIPPED_KUBE_ROUTER, kube_router)
         images.load_images(user, binaries)
         yield user
 
@@ -110,11 +112,9 @@ def test_with_layer2(selection: Selection, proxy_mode: str, tmp_path: Path) -> N
 
 
 def test_with_kube_router(tmp_path: Path) -> None:
-    """The chart's policy controller passes."""
-    binaries = kube_router_binaries()
+    """A default install enforces NetworkPolicies."""
     with new_cluster(tmp_path) as user:
-        load_image(user, KUBE_ROUTER, binaries)
-        install(user, {"networkPolicy": {"enabled": True, "image": KUBE_ROUTER}})
+        install(user, {})
         check_suite(user, POLICIES)
 
 

@@ -53,6 +53,24 @@ def test_all_other_endpoints_are_asked_again() -> None:
     assert [asked] == first == second
 
 
+@pytest.mark.parametrize("is_heard_again", [False, True])
+def test_only_a_packet_that_the_new_key_cannot_decrypt_prolongs_listening(is_heard_again: bool) -> None:
+    """A peer that reads the new key from the Secret a moment earlier does not delay the cluster."""
+    settings = AllocationSettings()
+    options = InitOptions(endpoint=endpoint("a"), join=(), init=Init(), pools=(), has_key=False)
+    one = Formation(A, options, settings, Random(1), 0.0)
+
+    one.hear_undecrypted(endpoint("b"), 0.5)
+    one.set_key(1.0, is_proposed=True)
+    one.wake(0.9 + settings.listen_s)
+    assert one.is_listening
+    if is_heard_again:
+        one.hear_undecrypted(endpoint("b"), 0.9 + settings.listen_s)
+    one.wake(1.0 + settings.listen_s)
+
+    assert is_heard_again == one.is_listening
+
+
 def test_only_the_first_seed_decides() -> None:
     """Given the same replies, the first seed forms the cluster, and the second seed waits."""
     first, second = formation(A), formation(B)

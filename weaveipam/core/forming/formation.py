@@ -157,10 +157,13 @@ class Formation:
 
     def set_key(self, now: float, *, is_proposed: bool) -> None:
         """Records that the daemon has keys now. `is_proposed` is as in `SetKeyring`."""
-        if not self.has_key and self._inquire_at < math.inf:
+        is_first_key = not self.has_key
+        if is_first_key and self._inquire_at < math.inf:
             self._inquire_at = now
         self.has_key, self._is_key_proposed = True, is_proposed
-        if self.undecrypted_from is not None and not is_proposed:
+        # Packets that arrived before the first key may have used that very key. If a cluster with another
+        # key has sent them, it greets this daemon again while it listens.
+        if self.undecrypted_from is not None and (is_first_key or not is_proposed):
             self.undecrypted_from, self._listen_until = None, -math.inf
             self._listen(now, self._listen_s)
 

@@ -184,8 +184,8 @@ def machine(binary: Path, own_api_server: ApiServer, tmp_path: Path) -> Iterator
 
 
 def test_migrations_hold_addresses_until_the_vm_stops(machine: Machine) -> None:
-    """Each migration holds an address, unless it fails. A full range names the VM, and a stop frees it."""
-    machine.define({})
+    """Without `sticky`, each successful migration holds an address until the VM stops, as errors say."""
+    machine.define({"blue.weaveipam.io/sticky": "false"})
     pod = machine.start(machine.nodes[0])
     used = {pod.result}
     machine.migrate(pod, succeeds=False)
@@ -203,9 +203,10 @@ def test_migrations_hold_addresses_until_the_vm_stops(machine: Machine) -> None:
     machine.wait(lambda: not machine.addresses(), timeout_s=150)
 
 
-def test_a_sticky_vm_keeps_its_address(machine: Machine) -> None:
+@pytest.mark.parametrize("annotations", [{}, {"blue.weaveipam.io/sticky": "true"}], ids=["default", "sticky"])
+def test_a_vm_keeps_its_address(machine: Machine, annotations: dict[str, str]) -> None:
     """The address survives more migrations than the range has addresses, a failed one, and a restart."""
-    machine.define({"blue.weaveipam.io/sticky": "true"})
+    machine.define(annotations)
     pod = machine.start(machine.nodes[0])
     address = pod.result
     assert address == machine.migrate(pod, succeeds=False).result

@@ -90,3 +90,13 @@ def test_the_writes_of_a_large_failover_are_spread() -> None:
         counts.append(len(leader.changed))
 
     assert [0, CHANGES_MAX, CHANGES_MAX + 5, CHANGES_MAX + 5] == counts
+
+
+def test_a_busy_controller_records_moves_but_postpones_new_addresses() -> None:
+    """The conditions of many new Services do not compete with the assignment of the remaining ones."""
+    leader, counts = Leader({}), []
+    for node, is_busy in (("a", True), ("a", True), ("a", False), ("b", True), ("b", True)):
+        leader.tenures.note(announced(node), "2027-01-08T10:00:00Z", is_busy=is_busy)
+        counts.append(len(leader.changed))
+
+    assert [0, 0, 1, 1, 2] == counts

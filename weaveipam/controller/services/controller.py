@@ -63,7 +63,7 @@ async def _setup(controller: Controller, settings: ServiceSettings) -> None:
         entries = [*map(copies.resolve, response["addresses"])]
         outages.note(entries if response["known"] else None, manager.clock.now())
         await members.read_if_due()
-        tenures.note(response, f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}")
+        tenures.note(response, f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}", is_busy=not queue.is_idle)
 
     async def poll_announcements() -> None:
         try:

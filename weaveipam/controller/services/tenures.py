@@ -51,11 +51,13 @@ class Tenures:
         """Records the states of the daemons."""
         self._members = {member["name"]: member for member in members if not member["removed"]}
 
-    def note(self, response: Announcements, now: str) -> None:
+    def note(self, response: Announcements, now: str, *, is_busy: bool = False) -> None:
         """
         Records the daemon's announcements at the RFC 3339 time `now`.
 
         A move counts once two polls agree. By then, gossip has noticed a node that has failed.
+        While the controller `is_busy`, the first node of an address is recorded later, so that these writes
+        do not delay other new Services.
         """
         if not response["known"]:
             return
@@ -66,6 +68,8 @@ class Tenures:
             self._seen[address] = before if before and before.node == node else Tenure(address, node, now)
         self._settled = {address: it for address, it in self._settled.items() if address in entries}
         lasting = (it for address, it in self._seen.items() if it is earlier.get(address))
+        if is_busy:
+            lasting = (it for it in lasting if it.address in self._settled)
         moved = [
             it for it in lasting if (old := self._settled.get(it.address)) is None or old.node != it.node
         ]

@@ -32,6 +32,11 @@ from weaveipam.core.state.sticky_names import is_name_address, sticky_name_of
 from weaveipam.core.transfer.space_query import Search
 from weaveipam.core.transfer.waiting_clients import WaitingClient
 
+_NAME_ADVICE = (
+    "Wait until its holder has released it. If it has no holder, run `weaveipam check --all`, because another"
+    " key may have its address"
+)
+
 
 def why_unavailable(
     local: LocalState, query: AddressQuery, waiting: WaitingClient, reachable: Collection[Peer]
@@ -69,15 +74,16 @@ def _why_not_exact(
         return _in_use(target, f"by key {allocation.key} at this node")
     run = local.rings[query.ring].at(addresses.start)
     if any(search.in_use_at for search in waiting.failed.values()):
-        return _in_use(target, "here" if run is None else f"at {run.owner.name}")
+        where = "here" if run is None else f"at {run.owner.name}"
+        return _in_use(target, where, _NAME_ADVICE if is_name_address(query.within) else IN_USE_ADVICE)
     if run is None or run.owner in reachable:
         return None
     detail = f"{target} is owned by {_describe_unreachable(run.owner, reachable)}"
     return Refusal(Reason.NOT_OWNER, with_advice(detail, local.advise((run.owner,))))
 
 
-def _in_use(target: str, where: str) -> Refusal:
-    return Refusal(Reason.IN_USE, f"{target} is in use {where}. {IN_USE_ADVICE}.")
+def _in_use(target: str, where: str, advice: str = IN_USE_ADVICE) -> Refusal:
+    return Refusal(Reason.IN_USE, f"{target} is in use {where}. {advice}.")
 
 
 def _describe_unreachable(owner: Peer, reachable: Collection[Peer]) -> str:

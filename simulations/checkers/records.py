@@ -27,7 +27,8 @@ Nothing is known about an excused key until its next statement.
 
 A released allocation may also return if `check` reports it, unless a quorum could prove the release. It can
 if an ordinary key was replicated when a calm cluster's snapshot was taken, and no removal with `--survivors`
-has followed.
+has followed. If a sticky name has got the address of such an allocation in the meantime, its pods may be
+rejected, because they would run with a duplicate IP.
 
 Each violation starts with a tag, `[RULE/KIND/CAUSE]`. KIND is `ordinary`, `cluster` or `sticky`. CAUSE is the
 latest loss in the run: `replaced`, `damaged`, `rolled-back`, `restored`, `removed`, or `none`. The rules are:
@@ -155,6 +156,8 @@ class Records:
         """The keys that may be on the disk of each restored machine that reaches no up-to-date member."""
         self._stale_keys: set[str] = set()
         """The keys among those that were requested at such a machine."""
+        self._reported: list[Holding] = []
+        """The allocations that `check` reported at the latest audit, because they may have been released."""
         self._cause = "none"
         """The kind of the latest loss, for the tags of violations."""
         self._snapshot: tuple[str, float] | None = None
@@ -276,7 +279,7 @@ class Records:
         old, new = key.addresses, response.addresses
         key.holders |= response.holders
         if new is None:
-            if old and response.is_healthy:
+            if old and response.is_healthy and not self._is_duplicate_name(response.key, key):
                 text = (
                     f"{request.machine} rejected {response.key}, which has {_format(old)}: {response.detail}"
                 )
@@ -298,6 +301,11 @@ class Records:
             key.addresses = None if key.overlaps_loss else new
             key.identity = max(self._identities.get(request.machine, ()), default=None)
             key.stated_at, key.is_replicated = response.when, waits_for_quorum and has_two_disks
+
+    def _is_duplicate_name(self, name: str, key: _Key) -> bool:
+        """Returns whether a key is a sticky name whose address a reported allocation has too."""
+        others = (holding.addresses for holding in self._reported if holding.key != name)
+        return key.kind == "sticky" and any(overlaps(key.addresses or (), theirs) for theirs in others)
 
     def _check_regular_release(self, request: KeyRequested, response: KeyReleased) -> Iterator[str]:
         """Checks and records the release of a durable key by one of the regular clients."""
@@ -326,6 +334,7 @@ class Records:
         for name in self._stale_keys:
             self._keys[name].addresses = None
         self._is_redundant, self._recent_losses, self._stale_disks, self._stale_keys = True, set(), {}, set()
+        self._reported = [holding for holding in fact.holdings if holding.is_reported]
         listed: dict[str, list[Holding]] = {}
         for holding in fact.holdings:  # a daemon renames a duplicate key to `KEY of NODE`
             listed.setdefault(holding.key.partition(" of ")[0], []).append(holding)

@@ -64,6 +64,7 @@ from weaveipam.core.state.newest_record import apply_newest
 from weaveipam.core.state.pools import Pools
 from weaveipam.core.state.rings import Rings
 from weaveipam.core.state.service_guard import ServiceGuard
+from weaveipam.core.state.sticky_names import grantable_allocation
 from weaveipam.core.transfer.defragment import _DelayQueue
 from weaveipam.core.transfer.donor import Donor
 from weaveipam.core.transfer.grant_contents import take_contents
@@ -786,6 +787,15 @@ DEFECTS = (
         seed=1,
         nodes=3,
         scenario="records-restored-reinstalled",
+    ),
+    defect(
+        "idle-name-never-moves",
+        "A daemon refuses to transfer an idle sticky name, although no other key has its address.",
+        Mutation(grantable_allocation, "not allocation.is_idle", "True"),
+        caught_by="records",
+        seed=1,
+        nodes=3,
+        faults=("records",),
     ),
     defect(
         "poor-daemon-stays-poor",

@@ -77,6 +77,25 @@ def test_only_a_healthy_cluster_must_respond(is_healthy: bool) -> None:
     assert tags(*REPLICATED, LOSS, *rejected) == ["refused/ordinary/replaced"] * is_healthy
 
 
+@pytest.mark.parametrize(
+    ("kind", "other", "is_excused"),
+    [
+        ("sticky", Holding("n2", "old", ONE, is_reported=True), True),
+        ("sticky", Holding("n2", "old", ONE), False),
+        ("sticky", Holding("n2", "old", TWO, is_reported=True), False),
+        ("ordinary", Holding("n2", "old", ONE, is_reported=True), False),
+    ],
+)
+def test_only_a_reported_duplicate_excuses_a_rejected_name(
+    kind: RecordKind, other: Holding, is_excused: bool
+) -> None:
+    """A pod must not start with an address that a key from an old disk may still be using."""
+    audit = Replicated(10, 5, (Holding("n1", "vm", ONE), other))
+    rejected = RecordRequested(12, "vm", kind, "n3", True), RecordResult(12, "vm", None, is_healthy=True)
+
+    assert tags(*told(1, ONE, kind=kind), audit, *rejected) == [f"refused/{kind}/none"] * (not is_excused)
+
+
 def test_an_unreplicated_statement_is_lost_only_with_its_own_disk() -> None:
     """The loss of another disk excuses nothing."""
     assert not tags(*told(1, ONE), LOSS, healthy(20))

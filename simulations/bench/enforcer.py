@@ -126,9 +126,8 @@ def _read_shipped_flags() -> list[str]:
 
 def _has_rules(pod: Endpoint) -> bool:
     command = ["ip", "netns", "exec", pod.host, "iptables-save", "-t", "filter"]
-    return (
-        f"-d {pod.address}/32" in subprocess.run(command, check=True, capture_output=True, text=True).stdout
-    )
+    rules = subprocess.run(command, check=True, capture_output=True, text=True).stdout
+    return f"-d {pod.address}/32" in rules
 
 
 def _admits(namespace: str, server: Endpoint) -> bool:

@@ -80,6 +80,15 @@ def test_who_answered_a_moment_ago_is_not_named() -> None:
     assert "waiting for node-3 (192.0.2.3:1) to report" in why_waiting(formation, heard, "kube-system")
 
 
+@pytest.mark.parametrize("replied_at", [ME.now - 1, ME.now + 1])
+def test_a_listening_founder_blames_no_responsive_daemon(replied_at: float) -> None:
+    """If all daemons have replied, before or after the entry was read, only the listening remains."""
+    node = replace(ME, unformed_peers=(replace(OTHER, at=replied_at),), is_listening=True)
+
+    assert "in case this daemon belongs to an existing cluster" in told(Entry("1"), node)
+    assert "waiting for node-2" in told(Entry("1"), replace(node, unformed_peers=()))
+
+
 def test_missing_addresses_are_counted() -> None:
     """The reason counts the pods without an address, such as those on hosts that are down."""
     heard = replace(ME, unformed_peers=(OTHER,))

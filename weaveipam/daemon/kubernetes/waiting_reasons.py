@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from weaveipam.config.cluster_facts import explain_shared_address
+from weaveipam.core.forming.seeds import WHY_LISTENING
 from weaveipam.core.protocol.requests.status import FormationStatus
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.kubernetes.formation import FOUNDER_READ_S, FormationPlanner, is_agent
@@ -99,10 +100,13 @@ def _why_not_formed(
             f"waiting for {_format_agents(agents[:1])} to form the cluster. Its log shows what it is "
             "waiting for"
         )
+    # The daemons are asked again every few seconds, so do not name those that replied a moment ago.
+    unresponsive = formation.unresponsive_since(node.now - 2 * FOUNDER_READ_S, node)
+    if node.is_listening and not unresponsive:
+        return WHY_LISTENING
     if formation.awaited:
-        # The daemons are asked again every few seconds, so do not name those that replied a moment ago.
-        awaited = formation.unresponsive_since(node.now - 2 * FOUNDER_READ_S, node) or formation.awaited
-        text = f"waiting for {_format_agents(awaited)} to report whether there is a cluster"
+        awaited = _format_agents(unresponsive or formation.awaited)
+        text = f"waiting for {awaited} to report whether there is a cluster"
         if not is_late:
             return text
         return (

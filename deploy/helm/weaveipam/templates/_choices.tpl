@@ -87,7 +87,7 @@ cluster does not make evident gets an error in .Values.undecided, with which val
   {{- range $node := (lookup "v1" "Node" "" "").items }}
     {{- range dig "status" "conditions" list $node }}
       {{- if and (eq .type "Ready") (eq .status "True") }}
-        {{- $sign = print "the node " $node.metadata.name " is ready, so the cluster has a pod network" }}
+        {{- $sign = print "the node " $node.metadata.name " is ready, so it has a CNI configuration" }}
       {{- end }}
     {{- end }}
   {{- end }}

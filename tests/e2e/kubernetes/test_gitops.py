@@ -94,7 +94,11 @@ def test_the_pod_network_is_adopted_while_a_node_is_down(kind: type[Tool], tmp_p
 def test_an_add_on_is_installed_from_git(kind: type[Tool], refusal: str, tmp_path: Path) -> None:
     """An add-on needs no manual install, and forgotten values do not turn it into a pod network."""
     pools = [{"name": "lan", "ranges": ["192.0.2.200/29"], "services": "layer2"}]
-    values = {"podNetwork": {"enabled": False}, "services": {"enabled": True, "pools": pools}}
+    values = {
+        "podNetwork": {"enabled": False},
+        "networkPolicy": {"enabled": False},
+        "services": {"enabled": True, "pools": pools},
+    }
     with cluster_for(kind, 1, tmp_path) as user, (tool := kind(user)).running():
         add_on.configure_pod_network(user, user.nodes[0])
 

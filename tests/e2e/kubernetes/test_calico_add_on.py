@@ -6,12 +6,10 @@ import re
 import select
 import socket
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from ipaddress import ip_address, ip_network
 from pathlib import Path
-from threading import Event
 
 import pytest
 
@@ -21,6 +19,7 @@ from simulations.testbeds.kubernetes.node import Node
 from simulations.testbeds.kubernetes.node_namespaces import in_network
 from simulations.testbeds.waiting import wait_until
 from support import add_on, live_migration
+from support.background import repeating
 from support.calico import Calico
 from support.chart import ROOT, needs_helm
 from support.kubernetes_page import PATIENCE_S, User, nodes_are_clean, sections, shell, user_of_new_cluster
@@ -138,22 +137,15 @@ def web_namespaces(user: User) -> dict[str, Path]:
 def calico_undisturbed(user: User) -> Iterator[None]:
     """Checks that a `with` block loses no ping, and changes neither policy enforcement nor Calico's state."""
     before, addresses, namespaces = foreign_state(user), user.pods(), web_namespaces(user)
-    client, server, stop = namespaces["node-1"], addresses["node-2"], Event()
+    client, server = namespaces["node-1"], addresses["node-2"]
 
     def probe_policy() -> None:
-        while not stop.is_set():
-            assert probes.fetch(client, server, 80, 10) is None
-            # Without the policy, the pod would refuse the connection immediately.
-            assert "timed out" == probes.fetch(client, server, DENIED_PORT, 0.5)
+        assert probes.fetch(client, server, 80, 10) is None
+        # Without the policy, the pod would refuse the connection immediately.
+        assert "timed out" == probes.fetch(client, server, DENIED_PORT, 0.5)
 
-    with disruption_check.pinging(user.cluster, observe.pods(user.cluster), print):
-        with ThreadPoolExecutor(1) as threads:
-            probing = threads.submit(probe_policy)
-            try:
-                yield
-            finally:
-                stop.set()
-        probing.result()
+    with disruption_check.pinging(user.cluster, observe.pods(user.cluster), print), repeating(probe_policy):
+        yield
     assert addresses == user.pods()
     wait_until(lambda: before ^ foreign_state(user), accept=lambda changed: not changed)
 

@@ -9,11 +9,9 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from itertools import cycle
 from pathlib import Path
-from threading import Event
 from typing import Any
 
 import pytest
@@ -25,6 +23,7 @@ from simulations.testbeds.kubernetes.node import Node
 from simulations.testbeds.kubernetes.node_namespaces import in_network
 from simulations.testbeds.kubernetes.programs import program
 from simulations.testbeds.waiting import wait_until
+from support.background import repeating
 from support.chart import needs_helm
 from support.cluster_dns import needs_coredns, start_cluster_dns
 from support.kubernetes_page import (
@@ -457,26 +456,17 @@ def guarding(user: User, server: str, *, has_enforcer: bool) -> Iterator[None]:
     """While the context is open, the pod `echo` reaches the server never, or always without an enforcer."""
     (pod,) = (pod for pod in observe.pods(user.cluster) if pod.name == "default/echo")
     namespace = observe.network_namespace(user.cluster.node(2), pod)
-    stop = Event()
 
     def is_denied() -> bool:
         return probes.fetch(namespace, server, 80, 0.5 if has_enforcer else 10) is not None
 
-    def collect() -> set[bool]:
-        results = set()
-        while not stop.wait(0.1):
-            results.add(is_denied())
-        return results
+    def check() -> None:
+        assert has_enforcer == is_denied()
 
     user.apply(POLICY)
     wait_until(lambda: is_denied() == has_enforcer, timeout_s=120)
-    with ThreadPoolExecutor(1) as thread:
-        results = thread.submit(collect)
-        try:
-            yield
-        finally:
-            stop.set()
-    assert {has_enforcer} == results.result()
+    with repeating(check):
+        yield
 
 
 def expose_cluster_dns(user: User) -> None:

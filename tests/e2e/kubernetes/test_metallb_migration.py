@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import socket
-import threading
 from collections.abc import Iterable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -18,6 +16,7 @@ from simulations.testbeds.kubernetes.base_image import BUSYBOX
 from simulations.testbeds.kubernetes.node_namespaces import in_network
 from simulations.testbeds.waiting import TIMEOUT_S, wait_until
 from support import add_on
+from support.background import repeating
 from support.chart import ROOT, needs_helm
 from support.kubernetes_page import PATIENCE_S, User, sections, user_of_new_cluster
 from support.metallb import install_metallb
@@ -69,7 +68,7 @@ def count_held(user: User) -> int:
 @contextmanager
 def open_connections(user: User, addresses: Iterable[str]) -> Iterator[None]:
     """Keeps using one connection to each address, and fails if any of them breaks or stalls."""
-    outside, done = user.cluster.network.control, threading.Event()
+    outside = user.cluster.network.control
 
     def connect(address: str) -> socket.socket | None:
         with suppress(OSError):
@@ -81,21 +80,13 @@ def open_connections(user: User, addresses: Iterable[str]) -> Iterator[None]:
             connection.sendall(b"x")
             assert b"x" == connection.recv(1)
 
-    def keep_echoing() -> None:
-        while not done.wait(0.1):
-            echo()
-
-    with ExitStack() as stack, ThreadPoolExecutor(1) as pool:
+    with ExitStack() as stack:
         connections = [
             stack.enter_context(wait_until(partial(connect, it), timeout_s=TIMEOUT_S + PATIENCE_S))
             for it in addresses
         ]
-        echoing = pool.submit(keep_echoing)
-        try:
+        with repeating(echo):
             yield
-        finally:
-            done.set()
-        echoing.result()
         user.run(f"nsenter --net={outside} ip neighbour flush all")
         echo()
 

@@ -172,10 +172,7 @@ def list_scenarios() -> None:
     """List the scenarios, with a short description of each."""
     width = max(map(len, scenarios.names()))
     for name in scenarios.names():
-        scenario = scenarios.load(name)
-        missing = scenarios.missing_feature(scenario)
-        remark = "" if missing is None else f" (cannot run yet: {missing})"
-        print(f"{name:<{width}} {scenarios.description_of(scenario)}{remark}")
+        print(f"{name:<{width}} {scenarios.description_of(scenarios.load(name))}")
     print(f"{SWARM:<{width}} Random faults, clients and sizes. This is the default of `run`.")
 
 

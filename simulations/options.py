@@ -139,13 +139,9 @@ def runnable_scenario(_context: click.Context, _option: click.Parameter, name: s
         hint = _suggestion(name, [SWARM, *scenarios.names()]) or "To list them: python -m simulations list"
         raise click.BadParameter(f"there is no scenario {name!r}. {hint}")
     try:
-        scenario = scenarios.load(name)
-        user_cluster.pool_size(scenarios.pool(scenario))
+        user_cluster.pool_size(scenarios.pool(scenarios.load(name)))
     except (LookupError, UnsupportedError) as error:
         raise CommandError(str(error)) from None
-    missing = scenarios.missing_feature(scenario)
-    if missing is not None:
-        raise CommandError(f"the scenario {name} cannot run yet: it {missing}")
     return name
 
 

@@ -19,7 +19,6 @@ The `list` command shows the first line of a scenario's docstring. Constants des
 - `CLOCKS_SET = True` gives all hosts the correct time. Otherwise their wall clocks differ by up to a day.
 - `RECORDS = True` declares that `play` uses `SimulatedStage.records`, and so runs in virtual time only.
 - `VIRTUAL = True` declares that `play` sends requests to the nodes directly, which also needs virtual time.
-- `UNTIL` describes a missing feature, if the scenario cannot run yet.
 
 A partition scenario also defines `sides(names)` and `partition(stage, groups, seconds)`, with which
 `simulations.simulator.user_cluster` applies it to a user's cluster. `FIXED_SIDES = True` rejects `--sides`.
@@ -107,9 +106,3 @@ def description_of(scenario: ModuleType) -> str:
 def pool(scenario: ModuleType) -> str:
     """Returns the address range of a scenario's pool."""
     return str(getattr(scenario, "POOL", POOL))
-
-
-def missing_feature(scenario: ModuleType) -> str | None:
-    """Returns the missing feature that prevents a scenario from running (its `UNTIL`), or None."""
-    until = getattr(scenario, "UNTIL", None)
-    return None if until is None else str(until)

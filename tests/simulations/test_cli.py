@@ -130,14 +130,10 @@ def test_without_a_seed_one_is_drawn() -> None:
 
 @pytest.mark.slow
 def test_list_names_every_scenario() -> None:
-    """`list` prints each scenario's name and description, and the reason if it cannot run yet."""
+    """`list` prints each scenario's name and description."""
     lines = simulations("list").stdout.splitlines()
 
     assert [*scenarios.names(), "swarm"] == [line.split()[0] for line in lines]
-    waiting = [
-        name for name in scenarios.names() if scenarios.missing_feature(scenarios.load(name)) is not None
-    ]
-    assert waiting == [line.split()[0] for line in lines if "(cannot run yet: " in line]
     assert [] == [line for line in lines if len(line.split()) < 4]
 
 
@@ -162,21 +158,6 @@ def test_what_cannot_be_run_is_one_sentence(arguments: tuple[str, ...], sentence
     assert (2, "") == (outcome.returncode, outcome.stdout)
     assert sentence in outcome.stderr
     assert "Traceback" not in outcome.stderr
-
-
-@pytest.mark.slow
-def test_a_scenario_that_cannot_run_yet_says_so() -> None:
-    """A scenario that cannot run yet exits with status 2, and the error names the missing feature."""
-    waiting = [
-        name for name in scenarios.names() if scenarios.missing_feature(scenarios.load(name)) is not None
-    ]
-    for name in waiting[:1]:
-        outcome = simulations("run", "--scenario", name)
-
-        assert 2 == outcome.returncode
-        assert (
-            f"{name} cannot run yet: it {scenarios.missing_feature(scenarios.load(name))}" in outcome.stderr
-        )
 
 
 def test_every_command_has_examples_that_it_understands() -> None:

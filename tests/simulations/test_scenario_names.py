@@ -24,19 +24,6 @@ def test_sentence_is_the_first_line() -> None:
     )
 
 
-def test_missing_is_until() -> None:
-    """Only scenarios that cannot run yet have a missing feature."""
-    waiting = scenarios.load("split-two")
-    assert scenarios.missing_feature(waiting) is None
-
-    assert [] == [
-        name
-        for name in scenarios.names()
-        if (scenarios.missing_feature(scenarios.load(name)) is not None)
-        != hasattr(scenarios.load(name), "UNTIL")
-    ]
-
-
 def test_pool_is_its_own_or_everybodys() -> None:
     """A scenario can name its range. Most use the default."""
     assert scenarios.pool(scenarios.load("cold-start")) == "10.32.0.0/22"

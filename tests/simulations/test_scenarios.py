@@ -43,12 +43,6 @@ DEMANDED = [
 ]
 """Names that operators and scripts rely on."""
 
-NOT_YET: set[str] = set()
-"""Scenarios that need features that weaveipam does not have yet."""
-
-FAILING: dict[str, str] = {}
-"""Scenarios that are known to fail, with the reason. Each is a defect to fix."""
-
 SMALL = {"churn-week": 5.0, "parked-node": 2.0, "replace-nodes": 2.0, "spot-loss": 1.0, "zones": 5.0}
 """The minutes of scenarios that need more time than others in a small run."""
 
@@ -319,13 +313,6 @@ def test_scenarios_are_listed_in_order_with_a_sentence_each() -> None:
     assert len(set(sentences)) == len(names)
 
 
-def test_what_cannot_run_yet_says_so() -> None:
-    """Only the expected scenarios report a missing feature."""
-    waiting = {name for name in scenarios.names() if scenarios.missing_feature(scenarios.load(name))}
-
-    assert waiting == NOT_YET
-
-
 @pytest.mark.parametrize("minutes", [0.1, 1.0])
 @pytest.mark.parametrize("nodes", [3, 5, 8])
 @pytest.mark.parametrize(
@@ -348,12 +335,9 @@ def test_a_scenario_makes_sense_for_any_cluster(name: str, nodes: int, minutes: 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", [name for name in scenarios.names() if name not in NOT_YET])
-def test_a_scenario_holds(name: str, request: pytest.FixtureRequest) -> None:
+@pytest.mark.parametrize("name", scenarios.names())
+def test_a_scenario_holds(name: str) -> None:
     """A small run with the real state machines violates no invariant."""
-    if name in FAILING:
-        request.applymarker(pytest.mark.xfail(reason=FAILING[name], strict=True))
-
     nodes = None if name in WITH_RECORDS + WITH_REQUESTS else 4
 
     outcome = run(Plan(seed=1, scenario=name, nodes=nodes, minutes=SMALL.get(name, 0.5)))

@@ -135,9 +135,6 @@ def _load(scenario: str) -> ModuleType:
         raise UnsupportedError(f"{scenario} runs in virtual time only, because it needs simulated disks")
     if hasattr(module, "VIRTUAL"):
         raise UnsupportedError(f"{scenario} runs in virtual time only, because it sends internal requests")
-    missing = scenarios.missing_feature(module)
-    if missing is not None:
-        raise UnsupportedError(f"{scenario} {missing}")
     return module
 
 

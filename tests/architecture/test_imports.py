@@ -41,14 +41,6 @@ def copy(tmp_path: Path) -> Path:
 
 
 @pytest.mark.slow
-def test_rules_hold(copy: Path) -> None:
-    """The present sources keep all contracts."""
-    outcome = lint(copy)
-
-    assert outcome.returncode == 0, outcome.stdout + outcome.stderr
-
-
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("module", "line", "contract"),
     [

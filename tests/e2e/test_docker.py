@@ -54,7 +54,7 @@ def lab() -> Iterator[Lab]:
         yield made
 
 
-@pytest.fixture(params=[DOCKERD, NEW_DOCKERD])
+@pytest.fixture(params=[pytest.param(DOCKERD, marks=pytest.mark.nightly), NEW_DOCKERD])
 def dockerd(request: pytest.FixtureRequest) -> str:
     """The machine's dockerd, and that of Debian's testing."""
     if find_runc(request.param) is None:

@@ -60,12 +60,16 @@ def documents(text: str) -> list[dict[str, Any]]:
 
 @pytest.mark.essential("simulator")
 @pytest.mark.slow
-def test_a_run_that_holds() -> None:
-    """A run that holds exits with status 0, and prints only the summary on standard output."""
-    outcome = simulations(*SMALL, "--seed", "4")
+def test_a_run_that_holds(tmp_path: Path) -> None:
+    """The run exits with status 0 and prints only the summary. Its page loads nothing from elsewhere."""
+    page = tmp_path / "run.html"
+
+    outcome = simulations(*SMALL, "--seed", "4", "--html", str(page))
 
     assert (0, "") == (outcome.returncode, outcome.stderr)
     assert outcome.stdout.startswith("held: idle, seed 4, 3 nodes")
+    assert page.read_text().startswith("<!DOCTYPE html>")
+    assert "http://" not in page.read_text().replace("http://www.w3.org/", "")
 
 
 @pytest.mark.slow
@@ -107,17 +111,6 @@ def test_a_failing_run_prints_what_replays_it(tmp_path: Path) -> None:
     assert 1 == again.returncode
     [one], [other] = documents(file.read_text()), documents(again.stdout)
     assert {**one, "wall_seconds": 0} == {**other, "wall_seconds": 0}
-
-
-@pytest.mark.slow
-def test_a_page_is_written(tmp_path: Path) -> None:
-    """`--html` writes one page, which loads nothing from other files or servers."""
-    file = tmp_path / "run.html"
-
-    assert 0 == simulations(*SMALL, "--seed", "4", "--html", str(file)).returncode
-
-    assert file.read_text().startswith("<!DOCTYPE html>")
-    assert "http://" not in file.read_text().replace("http://www.w3.org/", "")
 
 
 @pytest.mark.slow

@@ -21,7 +21,7 @@ MORE_SEEDS = range(1, 21)
 multiprocessing.set_forkserver_preload(["simulations.simulator.run"])
 
 TODAY = int(time.time()) // 86400
-"""Each day tries another third of the defects; the others run at night."""
+"""Each day tries another fifth of the defects; the others run at night."""
 
 every_defect = pytest.mark.parametrize("defect", DEFECTS, ids=[defect.name for defect in DEFECTS])
 
@@ -44,7 +44,7 @@ def test_mutations_apply(defect: Defect) -> None:
 @pytest.mark.parametrize(
     "defect",
     [
-        pytest.param(defect, id=defect.name, marks=[pytest.mark.nightly] if (TODAY + place) % 3 else [])
+        pytest.param(defect, id=defect.name, marks=[pytest.mark.nightly] if (TODAY + place) % 5 else [])
         for place, defect in enumerate(DEFECTS)
     ],
 )

@@ -45,7 +45,7 @@ def test_a_small_run_holds() -> None:
     assert f"containerd {runtime.version()} runs on every node" in progress
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 @pytest.mark.timeout(900)
 def test_the_programs_of_kubernetes_are_enough(tmp_path: Path) -> None:
     """With only the Kubernetes binaries, nodes run the host's containerd: 1.6 on Debian 12, 1.7 on 13."""

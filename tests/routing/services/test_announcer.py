@@ -20,7 +20,6 @@ from weaveipam.routing.services.planner import Planner
 
 pytestmark = [pytest.mark.slow, pytest.mark.computes]
 
-SEEDS = range(1, 61)
 DEFECTS = {
     "stale MAC address in probes": (
         Mutation(NodeProbes._run_round, "sender = ...", "sender = vars(watch).setdefault('sender', ...)"),
@@ -59,6 +58,8 @@ DEFECTS = {
     ),
 }
 """Each defect with a seed that finds it, and the violation. A new kind of fault changes what the seeds do."""
+SEEDS = sorted({seed for _, seed, _ in DEFECTS.values()})
+"""The seeds that are known to find a defect. The others run at night."""
 
 
 @pytest.mark.parametrize("number", SEEDS)  # with the name `seed`, all but two would be nightly
@@ -68,7 +69,7 @@ def test_random_faults(number: int) -> None:
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("first", range(61, 1001, 20))
+@pytest.mark.parametrize("first", range(1, 1001, 20))
 def test_more_random_faults(first: int) -> None:
     """The same holds for a thousand seeds."""
     assert [] == [*filter(None, map(run_seed, range(first, first + 20)))]
@@ -77,7 +78,6 @@ def test_more_random_faults(first: int) -> None:
 @pytest.mark.parametrize(("defect", "seed", "violation"), DEFECTS.values(), ids=DEFECTS)
 def test_random_faults_find_a_planted_defect(defect: Mutation, seed: int, violation: str) -> None:
     """Each defect causes the expected violation in a seed that passes `test_random_faults`."""
-    assert seed in SEEDS
     with defect.applied():
         assert violation in run_seed(seed)
 

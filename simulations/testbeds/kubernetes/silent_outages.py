@@ -11,10 +11,9 @@ import json
 import subprocess
 import time
 from collections.abc import Collection, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from threading import Event
 
+from simulations.testbeds.background import repeating
 from simulations.testbeds.hosts.processes import WEAVEIPAM
 from simulations.testbeds.kubernetes import observe
 from simulations.testbeds.kubernetes.cluster import Cluster
@@ -64,22 +63,16 @@ class SilenceDetector:
 def watching(cluster: Cluster) -> Iterator[set[str]]:
     """Monitors the cluster from a thread, and yields a set of violations that is complete after the block."""
     violations: set[str] = set()
-    detector, stop = SilenceDetector(), Event()
+    detector = SilenceDetector()
 
-    def watch() -> None:
-        while not stop.wait(_PAUSE_S):
-            with suppress(OSError):  # a fault has stopped the API server, or all daemons
-                overdue = detector.note_unserved(_unserved(cluster), time.monotonic())
-                is_quiet = bool(overdue) and not problems(cluster)
-                violations.update(detector.note_check(overdue, time.monotonic(), is_quiet=is_quiet))
+    def poll() -> None:
+        with suppress(OSError):  # a fault has stopped the API server, or all daemons
+            overdue = detector.note_unserved(_unserved(cluster), time.monotonic())
+            is_quiet = bool(overdue) and not problems(cluster)
+            violations.update(detector.note_check(overdue, time.monotonic(), is_quiet=is_quiet))
 
-    with ThreadPoolExecutor(1) as threads:
-        watcher = threads.submit(watch)
-        try:
-            yield violations
-        finally:
-            stop.set()
-        watcher.result()
+    with repeating(poll, _PAUSE_S):
+        yield violations
 
 
 def problems(cluster: Cluster) -> list[str]:

@@ -13,13 +13,13 @@ from pathlib import Path
 
 import pytest
 
+from simulations.testbeds.background import repeating
 from simulations.testbeds.kubernetes import disruption_check, observe, probes, workload
 from simulations.testbeds.kubernetes.layout import CONTROL_ADDRESS
 from simulations.testbeds.kubernetes.node import Node
 from simulations.testbeds.kubernetes.node_namespaces import in_network
 from simulations.testbeds.waiting import wait_until
 from support import add_on, live_migration
-from support.background import repeating
 from support.calico import Calico
 from support.chart import ROOT, needs_helm
 from support.kubernetes_page import PATIENCE_S, User, nodes_are_clean, sections, shell, user_of_new_cluster
@@ -144,7 +144,10 @@ def calico_undisturbed(user: User) -> Iterator[None]:
         # Without the policy, the pod would refuse the connection immediately.
         assert "timed out" == probes.fetch(client, server, DENIED_PORT, 0.5)
 
-    with disruption_check.pinging(user.cluster, observe.pods(user.cluster), print), repeating(probe_policy):
+    with (
+        disruption_check.pinging(user.cluster, observe.pods(user.cluster), print),
+        repeating(probe_policy, pause_s=0),
+    ):
         yield
     assert addresses == user.pods()
     wait_until(lambda: before ^ foreign_state(user), accept=lambda changed: not changed)

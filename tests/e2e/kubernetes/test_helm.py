@@ -17,13 +17,13 @@ from typing import Any
 import pytest
 import yaml
 
+from simulations.testbeds.background import repeating
 from simulations.testbeds.kubernetes import checks, disruption_check, observe, probes, workload
 from simulations.testbeds.kubernetes.layout import Variant
 from simulations.testbeds.kubernetes.node import Node
 from simulations.testbeds.kubernetes.node_namespaces import in_network
 from simulations.testbeds.kubernetes.programs import program
 from simulations.testbeds.waiting import wait_until
-from support.background import repeating
 from support.chart import needs_helm
 from support.cluster_dns import needs_coredns, start_cluster_dns
 from support.kubernetes_page import (
@@ -465,8 +465,9 @@ def guarding(user: User, server: str, *, has_enforcer: bool) -> Iterator[None]:
 
     user.apply(POLICY)
     wait_until(lambda: is_denied() == has_enforcer, timeout_s=120)
-    with repeating(check):
+    with repeating(check, pause_s=0.1):
         yield
+    check()
 
 
 def expose_cluster_dns(user: User) -> None:

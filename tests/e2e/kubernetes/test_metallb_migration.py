@@ -11,12 +11,12 @@ from pathlib import Path
 import pytest
 
 from simulations.testbeds import metallb
+from simulations.testbeds.background import repeating
 from simulations.testbeds.hosts.responding import read_responding
 from simulations.testbeds.kubernetes.base_image import BUSYBOX
 from simulations.testbeds.kubernetes.node_namespaces import in_network
 from simulations.testbeds.waiting import TIMEOUT_S, wait_until
 from support import add_on
-from support.background import repeating
 from support.chart import ROOT, needs_helm
 from support.kubernetes_page import PATIENCE_S, User, sections, user_of_new_cluster
 from support.metallb import install_metallb
@@ -85,7 +85,7 @@ def open_connections(user: User, addresses: Iterable[str]) -> Iterator[None]:
             stack.enter_context(wait_until(partial(connect, it), timeout_s=TIMEOUT_S + PATIENCE_S))
             for it in addresses
         ]
-        with repeating(echo):
+        with repeating(echo, pause_s=0.1):
             yield
         user.run(f"nsenter --net={outside} ip neighbour flush all")
         echo()

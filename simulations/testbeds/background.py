@@ -1,4 +1,4 @@
-"""Repeats a check in a thread while a test does something else."""
+"""Repeats a check in a thread while the caller does something else."""
 
 from __future__ import annotations
 
@@ -7,17 +7,14 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from threading import Event
 
-_PAUSE_S = 0.1
-
 
 @contextmanager
-def repeating(check: Callable[[], object]) -> Iterator[None]:
-    """Calls `check` once or more during a `with` block, and raises its first exception after the block."""
+def repeating(check: Callable[[], object], pause_s: float) -> Iterator[None]:
+    """Calls `check` after each pause during a `with` block, and raises its first exception afterwards."""
     stop = Event()
 
     def repeat() -> None:
-        check()
-        while not stop.wait(_PAUSE_S):
+        while not stop.wait(pause_s):
             check()
 
     with ThreadPoolExecutor(1) as thread:

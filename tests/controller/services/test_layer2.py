@@ -89,7 +89,6 @@ async def test_an_upgrade_and_a_rollback(own_api_server: ApiServer, tmp_path: Pa
     previous, kubeconfig = check_out(PREVIOUS, tmp_path / "previous"), own_api_server.kubeconfig
     async with pledging(kubeconfig, "ab", tmp_path, "rollback", previous) as lan:
         cluster, first = lan.cluster, lan.daemons[0]
-        await cluster.stop()
         await apply(cluster.client, CURRENT / "deploy" / "services" / "node-rights.yaml")
         first.ask("PATCH", f"/v1/pools/{POOL}", {"services": "layer2"})
         await cluster.service("web")
@@ -99,4 +98,3 @@ async def test_an_upgrade_and_a_rollback(own_api_server: ApiServer, tmp_path: Pa
                 await until_mode(cluster, "layer2")
                 await cluster.service(name)
                 await until(cluster, SERVICES, name, lambda item: modes_of(item) == ["layer2"])
-        cluster.start()

@@ -18,7 +18,7 @@ from simulations.testbeds.waiting import async_wait_until
 from support.balancing import addresses_of
 from support.manager import managing
 from support.mutation import Mutation
-from support.pledging import ADDRESSES, POOL, Lan, pledging, restart_with, try_allocate
+from support.pledging import ADDRESSES, POOL, RANGE, Lan, pledging, restart_with, try_allocate
 from support.releases import RELEASE_0_5, check_out, controller_of
 from weaveipam.controller.allocations import RESYNC_S
 from weaveipam.controller.manager import Manager
@@ -272,7 +272,7 @@ async def test_an_upgrade_from_0_5_with_a_node_down(own_api_server: ApiServer, t
             for daemon in running:
                 restart_with(daemon, sources)
 
-        await cluster.stop()
+        await lan.until_pledged(RANGE)
         lan.change_pool(ranges=[WIDER])
         await lan.until_pledged(WIDER)
         first, second, *_ = lan.owned_by(lost, [f"192.0.2.{last}" for last in range(10, 30)])

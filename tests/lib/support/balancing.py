@@ -106,6 +106,8 @@ async def serving_services(
     namespace: str,
     cluster_type: type[ServiceCluster] = ServiceCluster,
     /,
+    *,
+    starts: bool = True,
     **settings: str,
 ) -> AsyncIterator[ServiceCluster]:
     """
@@ -116,6 +118,7 @@ async def serving_services(
         daemon: The daemon that allocates the addresses.
         namespace: The namespace to create, whose groups the controller uses.
         cluster_type: The class of the result, which decides which controllers run.
+        starts: If false, the controller does not run until the test starts it.
         settings: Additional settings for the ConfigMap.
     """
     text = kubeconfig.read_text()  # noqa: ASYNC240 - short
@@ -135,7 +138,8 @@ async def serving_services(
                 await admin.delete(SERVICES, item["metadata"]["name"], item["metadata"]["namespace"])
         async with Client(from_kubeconfig([own])) as client:
             cluster = cluster_type(admin, client, daemon, namespace)
-            cluster.start()
+            if starts:
+                cluster.start()
             try:
                 yield cluster
             finally:

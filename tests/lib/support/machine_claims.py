@@ -90,10 +90,10 @@ class ClaimCluster:
         self._running = asyncio.ensure_future(controller)
 
     async def stop(self) -> None:
-        """Stops the controller, wherever it is."""
-        assert self._running is not None, "it was started"
-        self._running.cancel()
-        await asyncio.wait([self._running])
+        """Stops the controller if it runs."""
+        if self._running is not None:
+            self._running.cancel()
+            await asyncio.wait([self._running])
         self.leader = None
 
     def depose(self) -> asyncio.Future[None]:

@@ -85,7 +85,8 @@ async def pledging(
     """
     Starts a daemon for each letter and the controller, and waits for the pledges of all daemons.
 
-    The daemons run the release in `sources`, if that is set.
+    If `sources` is set, the daemons run that release. The test must then start a controller that supports
+    it, and wait for the pledges.
     """
     access, account = from_kubeconfig([kubeconfig]), folder / "account"
     port = int(access.server.rpartition(":")[2])
@@ -101,12 +102,13 @@ async def pledging(
             stack.enter_context(daemon).start()
         for daemon in daemons:
             daemon.wait_ready()
-        async with serving_services(kubeconfig, daemons[0], namespace) as cluster:
+        async with serving_services(kubeconfig, daemons[0], namespace, starts=sources is None) as cluster:
             statuses = [daemon.ask("GET", "/v1/status") for daemon in daemons]
             lan = Lan(cluster, daemons, relay, [Pledger.of(it["name"], it["incarnation"]) for it in statuses])
             daemons[0].ask("POST", "/v1/pools", {"name": POOL, "ranges": RANGE, "services": "local"})
             try:
-                await lan.until_pledged(RANGE)
+                if sources is None:
+                    await lan.until_pledged(RANGE)
                 yield lan
             finally:
                 await cluster.client.delete(CONFIG_MAPS, NAME, NAMESPACE)

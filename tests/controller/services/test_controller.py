@@ -361,7 +361,8 @@ async def test_groups_say_what_is_wrong(any_kubeconfig: Path, daemon: Daemon) ->
 
 async def test_families_and_classes(any_kubeconfig: Path, daemon: Daemon) -> None:
     """A live Service changes its families, and Services of other classes are not touched."""
-    async with serving_services(any_kubeconfig, daemon, "dual", **{"without-class": "ignore"}) as cluster:
+    settings = {"without-class": "ignore"}
+    async with serving_services(any_kubeconfig, daemon, "dual", settings=settings) as cluster:
         six = {"pool": "2001:db8::1/112", "subnet": "2001:db8::/64"}
         await cluster.make(GROUPS, "default", {"local": v4("192.0.2.8/29", v6pool=six)})
         foreign = await cluster.service("foreign", loadBalancerClass="example.com/other")

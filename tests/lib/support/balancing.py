@@ -105,10 +105,9 @@ async def serving_services(
     daemon: Daemon,
     namespace: str,
     cluster_type: type[ServiceCluster] = ServiceCluster,
-    /,
     *,
     starts: bool = True,
-    **settings: str,
+    settings: Mapping[str, str] | None = None,
 ) -> AsyncIterator[ServiceCluster]:
     """
     Runs the controller with its own RBAC permissions, and deletes Services and groups afterwards.
@@ -128,7 +127,7 @@ async def serving_services(
         await apply(
             admin, *(DEPLOY / "services" / name for name in ("definitions.yaml", "controller-rights.yaml"))
         )
-        data = {"group-namespaces": namespace, **settings}
+        data = {"group-namespaces": namespace, **(settings or {})}
         await admin.patch(CONFIG_MAPS, SETTINGS, {"data": data}, "kube-system")
         await admin.patch(CONFIG_MAPS, RELEASES, {"data": None}, "kube-system")
         with suppress(ExistsError):

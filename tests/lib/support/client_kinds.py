@@ -195,10 +195,11 @@ async def running_clients(
     controllers = [pools.register, *dict.fromkeys(each for kind in kinds for each in kind.controllers)]
     controllers += others
     async with AsyncExitStack() as stack:
-        admin, own = [
-            await stack.enter_async_context(Client(from_kubeconfig([path])))
-            for path in (cluster.kubeconfig, cluster.directory / "controller.conf")
-        ]
+        # The administrator creates many objects at once, so each request takes as long as all of them.
+        admin = await stack.enter_async_context(Client(from_kubeconfig([cluster.kubeconfig]), PATIENCE_S))
+        own = await stack.enter_async_context(
+            Client(from_kubeconfig([cluster.directory / "controller.conf"]))
+        )
         await admin.create(NAMESPACES, {"metadata": {"name": TENANT}})
         await define(admin, *(each for kind in kinds for each in kind.crds))
         await apply(admin, *dict.fromkeys(DEPLOY / each for kind in kinds for each in kind.manifests))

@@ -47,7 +47,7 @@ rules:
     resources: [leases]
     resourceNames: [weaveipam-controller]
     verbs: [get]
-  # For `weaveipam check`: whether the NetworkPolicy enforcer is ready.
+  # For `weaveipam check`: whether the kube-router of 0.13.0 is still installed.
   - apiGroups: [apps]
     resources: [daemonsets]
     resourceNames: [weaveipam-network-policy]
@@ -119,15 +119,15 @@ rules:
   - apiGroups: [k8s.cni.cncf.io]
     resources: [ipamclaims/status]
     verbs: [patch]
-  # To detect when deploy/services is applied or deleted.
+  # To detect when deploy/services or deploy/presets/network-policy is applied or deleted.
   - apiGroups: [rbac.authorization.k8s.io]
     resources: [clusterrolebindings]
-    resourceNames: [weaveipam-announce]
+    resourceNames: [weaveipam-announce, weaveipam-enforce]
     verbs: [list, watch]
-  # To find NetworkPolicies that are not enforced, and to block an IP family that the enforcer misses.
+  # For `weaveipam check`: NetworkPolicies that are not enforced.
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
-    verbs: [list, watch]
+    verbs: [list]
   # To reject a new range that contains cluster IPs.
   - apiGroups: [networking.k8s.io]
     resources: [servicecidrs]

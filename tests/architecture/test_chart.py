@@ -17,7 +17,7 @@ import yaml
 
 from simulations.testbeds.kubernetes.programs import program
 from support.chart import CHART, ROOT, needs_helm
-from weaveipam.config.cluster_facts import ENFORCED_BY, ENFORCER
+from weaveipam.config.cluster_facts import ENFORCE_BINDING
 from weaveipam.config.config import pools_in
 from weaveipam.config.pools import parse_pool, parse_pools
 from weaveipam.controller.pools.spec import table_of
@@ -69,7 +69,6 @@ SWITCHES = {
     **{
         f"--set=networkPolicy.enabled=true,distribution={name}": [f"pod-network/{name}"]
         for name in DISTRIBUTIONS
-        if name != "k3s"
     },
     "--set=services.enabled=true": ["kubernetes", "services"],
     "--set=services.enabled=true,services.groups=true": [
@@ -336,12 +335,12 @@ def test_settings_reach_their_objects() -> None:
 
 def test_each_container_can_have_resources() -> None:
     """The schema knows the names of all containers that keep running, or run at each start."""
-    names = containers(template(f"{EVERYTHING} --set=networkPolicy.enabled=true"))
+    names = containers(template(EVERYTHING))
     names |= containers(template(f"{MANAGEMENT},claims.metal3=true"))
     names |= containers(template(SECONDARY_ONLY))
     schema = yaml.safe_load((CHART / "values.schema.json").read_text())
 
-    assert names.keys() == schema["properties"]["resources"]["properties"].keys()
+    assert names.keys() == schema["properties"]["resources"]["properties"].keys() - {"kube-router"}
 
 
 def test_ranges_or_a_file_give_the_configuration(tmp_path: Path) -> None:
@@ -697,61 +696,21 @@ def test_other_ports_replace_each_default(options: str, tmp_path: Path) -> None:
     assert "port = 7785\n" in objects["ConfigMap", "weaveipam"]["data"]["config.toml"]
 
 
-def test_the_enforcer_only_filters() -> None:
-    """The enforcer is pinned, cannot write a conflist, and shares only its placement with the daemons."""
-    values = "networkPolicy.enabled=true,image.repository=ours,daemonSet.nodeSelector.a=b"
-    objects = template(f"--set={values},daemonSet.extraArgs={{--log-level=debug}}")
-    pod = pods(objects)[ENFORCER]["spec"]
+def test_the_enforcer_adds_only_rbac_permissions() -> None:
+    """Enabling the enforcer adds its ClusterRole and binding, and restarts no pod."""
+    without, enforcing = template(""), template("--set=networkPolicy.enabled=true")
 
-    (container,) = pod["containers"]
-    release = re.fullmatch(r"docker.io/cloudnativelabs/kube-router:(v\d+\.\d+\.\d+)", container["image"])
-    assert release is not None
-    assert f"kube-router {release[1]}" in (ROOT / "docs" / "security.md").read_text()
-    assert {"--run-firewall=true", "--run-router=false", "--run-service-proxy=false"} < {*container["args"]}
-    assert not {"--log-level=debug", "--enable-ipv6=true"} & {*container["args"]}
-    assert "initContainers" not in pod
-    assert ["/run/xtables.lock"] == [volume["hostPath"]["path"] for volume in pod["volumes"]]
-    assert "b" == pod["nodeSelector"]["a"]
-    assert ENFORCER == objects["DaemonSet", "weaveipam"]["metadata"]["annotations"][ENFORCED_BY]
+    added = {("ClusterRole", ENFORCE_BINDING), ("ClusterRoleBinding", ENFORCE_BINDING)}
+    assert added == enforcing.keys() - without.keys()
+    assert pods(without) == pods(enforcing)
 
 
-def test_the_enforcer_runs_only_on_switched_nodes_during_a_migration() -> None:
-    """
-    During a migration, the enforcer runs only on nodes that have been switched.
+def test_stored_values_for_kube_router_are_ignored() -> None:
+    """The values with which 0.13.0 configured kube-router neither fail an upgrade nor change an object."""
+    enabled = "--set=networkPolicy.enabled=true"
+    stored = "networkPolicy.image=mirror:1,networkPolicy.extraArgs={--v=1},resources.kube-router.limits.cpu=1"
 
-    On other nodes it would accept packets before the old network's policies see them.
-    """
-    values = "--set=networkPolicy.enabled=true,podNetwork.ranges={10.48.0.0/16},podNetwork.migration="
-    during, after = (pods(template(values + value))[ENFORCER]["spec"] for value in ("true", "false"))
-
-    assert {**after["nodeSelector"], "weaveipam.io/pod-network": "true"} == during["nodeSelector"]
-    assert "weaveipam.io/pod-network" not in after["nodeSelector"]
-
-
-def test_the_enforcer_follows_its_values() -> None:
-    """The enforcer follows its values."""
-    values = "networkPolicy.enabled=true,networkPolicy.image=mirror:1,networkPolicy.extraArgs={--v=1}"
-    container = containers(template(f"--set={values}"))["kube-router"]
-
-    assert ("mirror:1", "--v=1") == (container["image"], container["args"][-1])
-
-
-@pytest.mark.parametrize(
-    ("addresses", "flags"),
-    [
-        ("192.0.2.1", ""),
-        ("192.0.2.1,fd00::1", "--enable-ipv6=true"),
-        ("fd00::1", "--enable-ipv6=true --enable-ipv4=false --service-cluster-ip-range=100::/64"),
-    ],
-)
-def test_the_enforcer_filters_the_families_of_its_node(addresses: str, flags: str) -> None:
-    """The container's command adds the flags for the node's addresses before the user's arguments."""
-    command = containers(template("--set=networkPolicy.enabled=true"))["kube-router"]["command"]
-    echo = [word.replace("exec kube-router", "echo") for word in command]
-
-    output = subprocess.check_output([*echo, "--v=1"], env={"NODE_IPS": addresses}, text=True)
-
-    assert [*flags.split(), "--v=1"] == output.split()
+    assert template(enabled) == template(f"{enabled},{stored}")
 
 
 def test_the_readme_names_each_value() -> None:

@@ -92,15 +92,12 @@ controller:
   # Name patterns of the daemons that run on hosts outside Kubernetes, such as ["db-*"].
   outside: []
 
-# Enforces NetworkPolicies by running kube-router in firewall-only mode on each node with a daemon.
+# Enforces NetworkPolicies for the pods of the pod network.
 networkPolicy:
-  # Defaults to true for a new pod network, unless K3s enforces policies. A migration, an upgrade of a cluster
-  # without an enforcer, and `helm template` require a value, so that no policy takes effect by surprise.
+  # Defaults to true for a new pod network, and wherever weaveipam, its kube-router or K3s enforces policies.
+  # Any other migration or upgrade, and `helm template`, require a value, so that no policy takes effect by
+  # surprise.
   enabled: null
-  # A full image reference, for example in your mirror. Defaults to the pinned release on docker.io.
-  image: ""
-  # Extra arguments for kube-router, such as [--service-cluster-ip-range=10.43.0.0/16].
-  extraArgs: []
 
 # Assigns and announces external IPs for Services of type LoadBalancer.
 services:
@@ -167,7 +164,7 @@ monitoring:
   labels: {}
 
 # Overrides resource requests and limits by container name: weaveipam, routes, cni-install, cni-restore,
-# controller, daemon (the sidecar of a controller-only install), netbox, grpc and kube-router. For example:
+# controller, daemon (the sidecar of a controller-only install), netbox and grpc. For example:
 #   weaveipam: {requests: {cpu: 100m, memory: 256Mi}, limits: {memory: 512Mi}}
 resources: {}
 

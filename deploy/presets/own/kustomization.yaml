@@ -5,7 +5,7 @@
 resources:
   - ../../kubernetes
 components:
-  # Remove this line on K3s, or if another program enforces NetworkPolicies.
+  # Remove this line if another program enforces NetworkPolicies.
   - ../network-policy
   # - ../keys
   # - ../monitoring

@@ -39,16 +39,18 @@ cluster does not make evident gets an error in .Values.undecided, with which val
 
 {{/* Enables the enforcer for a new pod network, keeps an installed one, or adds an error. */}}
 {{- define "weaveipam.decideEnforcer" }}
-  {{- $daemons := lookup "apps/v1" "DaemonSet" "kube-system" "weaveipam" }}
-  {{- $declared := dig "metadata" "annotations" "weaveipam.io/policies-enforced-by" "" $daemons }}
-  {{- $hasOther := not (has $declared (list "" "weaveipam-network-policy")) }}
+  {{- $binding := lookup "rbac.authorization.k8s.io/v1" "ClusterRoleBinding" "" "weaveipam-enforce" }}
+  {{- $kubeRouter := lookup "apps/v1" "DaemonSet" "kube-system" "weaveipam-network-policy" }}
   {{- $why := "" }}
   {{- if not (include "weaveipam.canRead" .) }}
     {{- $why = "Helm cannot read the cluster, so it cannot tell whether NetworkPolicies are in force" }}
-  {{- else if lookup "apps/v1" "DaemonSet" "kube-system" "weaveipam-network-policy" }}
+  {{- else if or $binding $kubeRouter }}
     {{- $_ := set .Values.networkPolicy "enabled" true }}
-  {{- else if or (include "weaveipam.k3sEnforcer" .) $hasOther }}
+  {{- else if include "weaveipam.otherEnforcer" . }}
     {{- /* Another program enforces the policies. */}}
+  {{- else if include "weaveipam.k3sEnforcer" . }}
+    {{- /* The policies are already in force. */}}
+    {{- $_ := set .Values.networkPolicy "enabled" true }}
   {{- else if .Values.podNetwork.migration }}
     {{- $why = print
       "a migration must keep NetworkPolicies as they are. Calico, Canal and Weave Net enforce them, and "
@@ -65,6 +67,13 @@ cluster does not make evident gets an error in .Values.undecided, with which val
       . ". To enforce them, set networkPolicy.enabled=true, after you have reviewed those that are not in "
       "force yet. If another program enforces them or you want none, set networkPolicy.enabled=false")) }}
   {{- end }}
+{{- end }}
+
+{{/* The enforcer that the operator has declared on the DaemonSet, if any. */}}
+{{- define "weaveipam.otherEnforcer" }}
+  {{- $daemons := lookup "apps/v1" "DaemonSet" "kube-system" "weaveipam" }}
+  {{- $declared := dig "metadata" "annotations" "weaveipam.io/policies-enforced-by" "" $daemons }}
+  {{- if ne $declared "weaveipam-network-policy" }}{{ $declared }}{{ end }}
 {{- end }}
 
 {{/* Not empty unless `lookup` is disabled, as with `helm template` and Argo CD. */}}

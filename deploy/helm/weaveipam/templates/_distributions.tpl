@@ -22,13 +22,22 @@
   {{- end }}
 {{- end }}
 
-{{/* Fails if our kube-router would start beside that of K3s, whose iptables chains have the same names. */}}
+{{/*
+Fails if an upgrade would leave policies to the kube-router in K3s without asking.
+
+0.13.0 needed networkPolicy.enabled=false there, so that stored value is not a decision against our enforcer.
+*/}}
 {{- define "weaveipam.checkBundledEnforcer" }}
-  {{- with include "weaveipam.k3sEnforcer" . }}
-    {{- if not (lookup "apps/v1" "DaemonSet" "kube-system" "weaveipam-network-policy") }}
+  {{- $role := lookup "rbac.authorization.k8s.io/v1" "ClusterRole" "" "weaveipam" }}
+  {{- $predatesEnforcer := and $role (not (contains "weaveipam-enforce" (toJson $role.rules))) }}
+  {{- if and $predatesEnforcer (not (include "weaveipam.otherEnforcer" .)) }}
+    {{- with include "weaveipam.k3sEnforcer" . }}
       {{- fail (print
-        "K3s already enforces NetworkPolicies, because " . " runs without --disable-network-policy. "
-        "Omit networkPolicy.enabled") }}
+        "networkPolicy.enabled is false, and K3s enforces NetworkPolicies with kube-router, because " .
+        " runs without --disable-network-policy. kube-router allows traffic that policies deny, and this "
+        "release no longer blocks an IP family that it misses. To enforce policies with weaveipam, set "
+        "networkPolicy.enabled=true. To rely on K3s, first run\n"
+        "  kubectl -n kube-system annotate daemonset weaveipam weaveipam.io/policies-enforced-by=k3s") }}
     {{- end }}
   {{- end }}
 {{- end }}

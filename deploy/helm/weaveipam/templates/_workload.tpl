@@ -5,12 +5,6 @@
   {{- $pod := .object.spec.template }}
   {{- $isDaemonSet := eq .object.kind "DaemonSet" }}
   {{- $own := get $values ($isDaemonSet | ternary "daemonSet" (trimPrefix "weaveipam-" $name)) }}
-  {{- /* The enforcer runs on the same nodes as the daemons, but is another program with its own image. */}}
-  {{- $isEnforcer := eq $name "weaveipam-network-policy" }}
-  {{- if $isEnforcer }}
-    {{- $own = pick $own "nodeSelector" "affinity" "tolerations" "priorityClassName" }}
-    {{- $_ := set $own "extraArgs" $values.networkPolicy.extraArgs }}
-  {{- end }}
 
   {{- if hasKey $own "replicas" }}{{ $_ := set .object.spec "replicas" $own.replicas }}{{ end }}
   {{- include "weaveipam.add" (list .object.metadata "labels" $own.labels) }}
@@ -57,10 +51,8 @@
   {{- with $values.image.digest }}{{ $image = print $image "@" . }}{{ end }}
   {{- include "weaveipam.add" (list $pod.spec "imagePullSecrets" $values.imagePullSecrets) }}
   {{- range $container := concat ($pod.spec.initContainers | default list) $pod.spec.containers }}
-    {{- if not $isEnforcer }}
-      {{- $_ := set $container "image" $image }}
-      {{- with $values.image.pullPolicy }}{{ $_ := set $container "imagePullPolicy" . }}{{ end }}
-    {{- end }}
+    {{- $_ := set $container "image" $image }}
+    {{- with $values.image.pullPolicy }}{{ $_ := set $container "imagePullPolicy" . }}{{ end }}
     {{- with get $values.resources $container.name }}{{ $_ := set $container "resources" . }}{{ end }}
   {{- end }}
 {{- end }}

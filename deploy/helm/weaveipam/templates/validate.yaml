@@ -213,7 +213,7 @@ the tag with which the chart was packaged is always right.
     {{- end }}
   {{- end }}
 {{- end }}
-{{- if and $values.enabled $values.networkPolicy.enabled (not $values.cleanNodes) }}
+{{- if and $values.enabled $network.enabled (not $values.networkPolicy.enabled) (not $values.cleanNodes) }}
   {{- include "weaveipam.checkBundledEnforcer" . }}
 {{- end }}
 {{- with $values.undecided }}{{ fail (join ".\nAlso, " .) }}{{ end }}

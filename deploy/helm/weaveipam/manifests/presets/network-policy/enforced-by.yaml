@@ -1,4 +1,5 @@
-# Silences the NetworkPolicy warnings, and makes `weaveipam check` monitor the enforcer instead.
+# Only for the daemons and the controller of 0.13.0, which would otherwise warn about every NetworkPolicy
+# during an upgrade. This release ignores the value.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:

@@ -16,6 +16,3 @@ subjects:
   - kind: ServiceAccount
     name: weaveipam-controller
     namespace: kube-system
-  - kind: ServiceAccount
-    name: weaveipam-network-policy
-    namespace: kube-system

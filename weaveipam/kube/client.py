@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import math
 import random
 import re
 import socket
@@ -30,6 +31,9 @@ TIMEOUT_S = 10.0
 
 PAGE = 500
 """The number of objects in each page of a list, which is the same as kubectl's default."""
+
+SMALL_PAGE, SMALL_PAGE_BYTES = 200, 2 << 20
+"""The most objects and bytes in a page of `Client.small_pages`, unless the page has only one object."""
 
 ANY_VERSION = "0"
 """The resource version that lets `Client.listing` return any cached state, even a stale one."""
@@ -254,6 +258,29 @@ class Client:
             if not query["continue"]:
                 return
 
+    async def small_pages(
+        self, kind: Kind, namespace: str | None = None, *, fields: str = ""
+    ) -> AsyncIterator[Listing]:
+        """
+        Yields the latest objects in at least one page, each of which needs little memory.
+
+        The API server limits only the number of objects, so a page that turns out too large is requested
+        again with fewer. Raises `GoneError` as `pages` does.
+        """
+        query, size = {"fieldSelector": fields}, SMALL_PAGE
+        while True:
+            query["limit"] = str(size)
+            try:
+                bytes_max = SMALL_PAGE_BYTES if size > 1 else math.inf
+                page = await self._call("GET", kind.path(namespace), query, bytes_max=bytes_max)
+            except _TooLargeError:
+                size = max(1, size // 8)
+                continue
+            yield Listing(page.get("items") or [], page["metadata"]["resourceVersion"])
+            query["continue"], size = page["metadata"].get("continue", ""), min(2 * size, SMALL_PAGE)
+            if not query["continue"]:
+                return
+
     async def create(self, kind: Kind, new: Object, namespace: str | None = None) -> Object:
         """Creates an object and returns it as stored. Raises `ExistsError` if the name is taken."""
         return await self._call("POST", kind.path(namespace), body=new)
@@ -352,7 +379,12 @@ class Client:
         return response
 
     async def _call(
-        self, method: str, path: str, query: Mapping[str, str] | None = None, body: object = None
+        self,
+        method: str,
+        path: str,
+        query: Mapping[str, str] | None = None,
+        body: object = None,
+        bytes_max: float = math.inf,
     ) -> Object:
         """Sends a request and returns the decoded response. Honours `Retry-After` until the timeout."""
         description = f"{method} {self.access.server}{path}"
@@ -363,8 +395,7 @@ class Client:
                 while True:
                     async with await self.request(method, path, query, body) as response:
                         if response.ok:
-                            document: Object = await response.json()
-                            return document
+                            return await _decode(response, bytes_max)
                         error = await error_from_response(description, response)
                         wait_s = response.headers.get("Retry-After", "")
                     if not wait_s.isdecimal() or isinstance(error, GoneError):
@@ -379,6 +410,20 @@ class Client:
             ) from None
         except (aiohttp.ClientError, OSError, ValueError) as error:
             raise error_from_exception(description, error) from None
+
+
+class _TooLargeError(Exception):
+    """A response is longer than the caller allows."""
+
+
+async def _decode(response: aiohttp.ClientResponse, bytes_max: float) -> Object:
+    content = bytearray()
+    async for chunk in response.content.iter_any():
+        content += chunk
+        if len(content) > bytes_max:
+            raise _TooLargeError
+    document: Object = json.loads(content)
+    return document
 
 
 async def error_from_response(description: str, response: aiohttp.ClientResponse) -> ApiError:

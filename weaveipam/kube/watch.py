@@ -15,6 +15,7 @@ import random
 import time
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing
+from dataclasses import dataclass
 from typing import NamedTuple
 
 import aiohttp
@@ -86,6 +87,43 @@ class Changes(NamedTuple):
         objects.update((item["metadata"]["uid"], item) for item in self.items)
 
 
+@dataclass
+class Watch:
+    """The position in the changes of some objects. The methods raise the same errors as `Client`."""
+
+    client: Client
+    kind: Kind
+    namespace: str | None = None
+    labels: str = ""
+    fields: str = ""
+    version: str = ANY_VERSION
+    """The resource version after which the next request starts."""
+    is_interrupted: bool = False
+    """Whether the last request has ended early, so that `can_resume` must be asked before the next."""
+
+    async def can_resume(self) -> bool:
+        """Returns whether the server has reached `version`. If not, the objects must be listed again."""
+        # This list is empty, and comes from the server's cache unless that lacks the version.
+        latest = await self.client.listing(
+            self.kind, self.namespace, labels=_NO_OBJECTS, fields=self.fields, since=self.version
+        )
+        has_version = int(latest.version) >= int(self.version)
+        self.version = min(self.version, latest.version, key=int)
+        return has_version
+
+    async def events(self) -> AsyncGenerator[tuple[Object, bool], None]:
+        """Makes one watch request, and yields each changed object with whether it was deleted."""
+        query = {"labelSelector": self.labels, "fieldSelector": self.fields, "resourceVersion": self.version}
+        path, duration_s = self.kind.path(self.namespace), int(WATCH_S * random.uniform(0.5, 1))
+        self.is_interrupted, ends_at = True, time.monotonic() + duration_s
+        async with aclosing(_changes(self.client, path, query, duration_s)) as changes:
+            async for change, item in changes:
+                self.version = item["metadata"]["resourceVersion"]
+                if change != "BOOKMARK":
+                    yield item, change == "DELETED"
+        self.is_interrupted = abs(time.monotonic() - ends_at) > TIMEOUT_S
+
+
 async def follow(  # noqa: PLR0913 - most are keywords with defaults
     client: Client,
     kind: Kind,
@@ -120,35 +158,23 @@ async def follow(  # noqa: PLR0913 - most are keywords with defaults
         version: If `may_lag` is true, the oldest resource version that is acceptable for the first list.
     """
     backoff = Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S)
-    is_listed = is_interrupted = False
+    watch, is_listed = Watch(client, kind, namespace, labels, fields, version), False
     while True:
         since = time.monotonic()
         try:
-            if is_listed and is_interrupted:
-                # This list is empty, and comes from the server's cache unless that lacks the version.
-                latest = await client.listing(
-                    kind, namespace, labels=_NO_OBJECTS, fields=fields, since=version
-                )
-                is_listed = int(latest.version) >= int(version)
-                version = min(version, latest.version, key=int)
+            if is_listed and watch.is_interrupted:
+                is_listed = await watch.can_resume()
             if not is_listed:
+                since_version = watch.version if may_lag else ""
                 listing = await client.listing(
-                    kind, namespace, labels=labels, fields=fields, keep=keep, since=version if may_lag else ""
+                    kind, namespace, labels=labels, fields=fields, keep=keep, since=since_version
                 )
-                version, is_listed = listing.version, True
-                yield Changes(listing.items, version=version)
+                watch.version, is_listed = listing.version, True
+                yield Changes(listing.items, version=watch.version)
             recovered()
-            query = {"labelSelector": labels, "fieldSelector": fields, "resourceVersion": version}
-            duration_s = int(WATCH_S * random.uniform(0.5, 1))
-            is_interrupted, ends_at = True, time.monotonic() + duration_s
-            async with aclosing(_changes(client, kind.path(namespace), query, duration_s)) as changes:
-                async for change, item in changes:
-                    version = item["metadata"]["resourceVersion"]
-                    if change == "DELETED":
-                        yield Changes((), (keep(item),))
-                    elif change != "BOOKMARK":
-                        yield Changes((keep(item),))
-            is_interrupted = abs(time.monotonic() - ends_at) > TIMEOUT_S
+            async with aclosing(watch.events()) as events:
+                async for item, is_deleted in events:
+                    yield Changes((), (keep(item),)) if is_deleted else Changes((keep(item),))
         except GoneError:
             is_listed = False
         except (ApiError, ConfigError) as error:

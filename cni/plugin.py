@@ -7,7 +7,7 @@ addresses, and why a late DEL of an old container cannot release the addresses o
 
 | command | what the plugin does |
 | --- | --- |
-| ADD | looks up the pod, applies its annotations to the network configuration, and allocates |
+| ADD | looks up the pod, applies its annotations, allocates, and waits for its NetworkPolicies |
 | DEL | releases the key. An unknown key is not an error |
 | CHECK | verifies that `prevResult` contains every address of the key |
 | GC | releases all keys of the network that the runtime does not list as valid |
@@ -47,6 +47,7 @@ from cni.gateways import (
 )
 from cni.holders import explain_changed_network, explain_shortage, name_holder
 from cni.ipam import Ipam
+from cni.isolation import Isolation
 from cni.known_addresses import KnownAddresses
 from cni.lastroutes import LastRoutes
 from cni.nadstatus import NadStatus
@@ -125,7 +126,12 @@ class PodInfo(NamedTuple):
     """Seconds of `WAIT_S` that are already spent."""
     claim: IpamClaim | None = None
     """The IPAMClaim of the interface."""
-    found: Pod | None = None
+    lookup: PodLookup = PodLookup(None, None)
+
+    @property
+    def found(self) -> Pod | None:
+        """The Pod object, or what the runtime has said about the pod."""
+        return self.lookup.pod
 
     @property
     def name(self) -> str:
@@ -162,6 +168,7 @@ class Plugin:
         on_add: Callable[[str, str], None] | None = None,
         nad_status: NadStatus | None = None,
         known: KnownAddresses | None = None,
+        isolation: Isolation | None = None,
     ) -> None:
         """
         Creates the plugin.
@@ -176,6 +183,7 @@ class Plugin:
             on_add: Called at the start of each ADD, with its allocation key and its network namespace.
             nad_status: Explains why a secondary interface gets no address. None outside Kubernetes.
             known: Recognizes the addresses that no container may get. The default omits this host's.
+            isolation: Applies NetworkPolicies to new pods. None outside Kubernetes.
         """
         self._ask = ask
         self._find = find
@@ -185,6 +193,7 @@ class Plugin:
         self._on_add = on_add
         self._nad_status = nad_status or NadStatus()
         self._known = known or KnownAddresses(ask)
+        self._isolation = isolation
 
     def refresh_routes(self) -> None:
         """Saves the state of `weaveipam routes`. Call it periodically, as routes change between calls."""
@@ -349,6 +358,8 @@ class Plugin:
             await self._check_purpose(environment, add_request, known_routes, allocation)
             current_routes = await await_routes(add_request.network, current_routes, known_routes, allocation)
             reject_unrouted(current_routes, allocation)
+            if self._isolation is not None:
+                await self._isolation.admit(key, dict(environment.args.labels), allocation, pod.lookup)
         except CniError as error:
             await self._release(key)  # an ADD gets all of its addresses or none
             raise pod.choice.explain(error) from None
@@ -471,7 +482,7 @@ class Plugin:
         labels = _labels_of(lookup.pod) if lookup.pod and lookup.pod.has_known_labels else None
         subject = replace(subject, labels=labels, namespace_labels=_labels_of(lookup.namespace))
         claim = None if lookup.pod is None else claim_of(lookup.pod, ifname)
-        return PodInfo(subject, choice, claim=claim, found=lookup.pod)
+        return PodInfo(subject, choice, claim=claim, lookup=lookup)
 
     async def _list_pools(self, network: str, wait_s: float) -> tuple[Pool, ...]:
         listing = expect(PoolList, await self._ask(GetPools(wait_s=wait_s)))

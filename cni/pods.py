@@ -9,6 +9,7 @@ from functools import partial
 
 from cni.claimstatus import ClaimStatuses
 from cni.guest_addresses import GuestAddresses
+from cni.isolation import Isolation
 from cni.known_addresses import KnownAddresses, host_addresses
 from cni.lastroutes import LastRoutes
 from cni.nadstatus import NadStatus
@@ -20,6 +21,7 @@ from cni.vanished_pods import INTERVAL_S, VanishedPodDetector
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.daemon.kubernetes.pod_cache import PodCache
+from weaveipam.daemon.kubernetes.policies.enforcer import Enforcer
 from weaveipam.system.tasks import keep_running, stop_with
 
 SETTLED_S = 10.0
@@ -41,6 +43,7 @@ def create_plugin(  # noqa: PLR0913 - most arguments are optional
     interval_s: float = INTERVAL_S,
     *,
     last_routes: LastRoutes | None = None,
+    enforcer: Enforcer | None = None,
 ) -> Plugin:
     """
     Creates the plugin, and releases the addresses of vanished pods in the background until `stack` closes.
@@ -54,6 +57,7 @@ def create_plugin(  # noqa: PLR0913 - most arguments are optional
         pod_cache: The cache of this node's pods, or None outside Kubernetes.
         interval_s: Seconds between two checks.
         last_routes: Determines which pools to prefer while `weaveipam routes` is not ready.
+        enforcer: Enforces NetworkPolicies, or None outside Kubernetes.
     """
     find = pods = claims = pod_warnings = nad_status = None
     if pod_cache is not None:
@@ -66,7 +70,10 @@ def create_plugin(  # noqa: PLR0913 - most arguments are optional
         guests = GuestAddresses(ask, report, pod_cache)
         stop_with(stack, keep_running("guest addresses", partial(guests.run, settled_s, interval_s)))
         ask = guests.ask
-    vanished = VanishedPodDetector(ask, report, sandboxes, pods)
+    isolation = Isolation(enforcer, ask) if enforcer else None
+    vanished = VanishedPodDetector(isolation.ask if isolation else ask, report, sandboxes, pods)
+    if isolation is not None:
+        stop_with(stack, keep_running("isolated pods", partial(isolation.follow, vanished.list_attachments)))
     stop_with(
         stack, keep_running("pod checks", partial(_run_checks, vanished, claims, settled_s, interval_s))
     )
@@ -81,6 +88,7 @@ def create_plugin(  # noqa: PLR0913 - most arguments are optional
         on_add=vanished.note_added,
         nad_status=nad_status,
         known=KnownAddresses(ask, host_addresses),
+        isolation=isolation,
     )
 
 

@@ -13,7 +13,6 @@ For both, the container runtime can supply the pod's annotations, but not its la
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Mapping
 
 from cni.annotations import OWN_PREFIX, read_annotations
@@ -21,12 +20,10 @@ from cni.codes import CniError, Code
 from cni.conflists import ANNOTATIONS_CAPABILITY
 from cni.netconf import read_document
 from cni.virtual_machines import vm_name_of
-from weaveipam.daemon.kubernetes.pods import Pod, PodLookup
+from weaveipam.daemon.kubernetes.pods import Pod, PodLookup, is_static_uid
 
 _SOURCE_ANNOTATION = "kubernetes.io/config.source"
 """Where the kubelet got a pod from: `api`, `file` or `http`. It overwrites the value in a pod's manifest."""
-_STATIC_UID = re.compile(r"[0-9a-f]{32}")
-"""The hash that the kubelet uses as a static pod's UID. The API server's UIDs contain hyphens."""
 
 
 def split_annotations(stdin: bytes) -> tuple[bytes, Mapping[str, str] | None]:
@@ -60,7 +57,7 @@ def require_enough_facts(lookup: PodLookup, uid: str, ifname: str) -> None:
     Raises:
         CniError: code 11; the pod must wait for the API server.
     """
-    if not lookup.error or _is_static(lookup.pod, uid) or _has_only_static_ips(lookup.pod, ifname):
+    if not lookup.error or is_static_pod(lookup.pod, uid) or _has_only_static_ips(lookup.pod, ifname):
         return
     raise CniError(
         Code.TRY_LATER,
@@ -69,9 +66,10 @@ def require_enough_facts(lookup: PodLookup, uid: str, ifname: str) -> None:
     )
 
 
-def _is_static(pod: Pod | None, uid: str) -> bool:
+def is_static_pod(pod: Pod | None, uid: str) -> bool:
+    """Returns whether the kubelet runs a pod without the API server. `uid` is the runtime's."""
     source = pod.annotations.get(_SOURCE_ANNOTATION) if pod and not pod.has_known_labels else None
-    return source in {"file", "http"} or _STATIC_UID.fullmatch(uid) is not None
+    return source in {"file", "http"} or is_static_uid(uid)
 
 
 def _has_only_static_ips(pod: Pod | None, ifname: str) -> bool:

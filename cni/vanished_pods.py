@@ -108,6 +108,11 @@ class VanishedPodDetector:
             await self._ask(ReportPodMismatches(tuple(leaked), unallocated))
             self._has_reported = bool(leaked or unallocated)
 
+    async def list_attachments(self) -> Attachments | None:
+        """Returns the allocations of all attachments, or None if the daemon cannot list them yet."""
+        listed = await self._list_allocations(await self._sandboxes.read_cache())
+        return None if listed is None else listed[1]
+
     async def _prepare_first_allocation(self) -> None:
         """Releases the addresses from earlier boots once. After a failure, the next ADD retries."""
         async with self._boot_lock:

@@ -39,9 +39,10 @@ class RoutesClient(Client):
         """Returns the members of the cluster."""
         return self._run(api.MEMBERS)
 
-    def isolated_pods(self) -> dict[str, list[str]]:
-        """Returns the addresses of each local pod that a NetworkPolicy selects, by `NAMESPACE/NAME`."""
-        return cast("dict[str, list[str]]", self._transport.ask("GET", target_of("pods", "isolated")))
+    def policy_rules(self, after: str | None, wait_s: float) -> responses.PolicyUpdate:
+        """Confirms that the kernel has the rules of the version `after`, and waits for the next update."""
+        target = target_of("policies", "updates", after=after, wait_s=wait_s)
+        return cast("responses.PolicyUpdate", self._transport.ask("POST", target, waits_s=wait_s))
 
     def route_changes(self, pools: str | None, after: str | None, wait_s: float) -> responses.RoutingChanges:
         """

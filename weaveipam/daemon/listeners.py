@@ -32,7 +32,8 @@ from weaveipam.daemon.http.changes import CHANGES, POOL_CHANGES
 from weaveipam.daemon.http.check import report_routes
 from weaveipam.daemon.http.events import EVENTS
 from weaveipam.daemon.http.kubernetes_pools import SERVICE_CIDRS
-from weaveipam.daemon.http.pods import FIND_PODS, ISOLATED_PODS
+from weaveipam.daemon.http.pods import FIND_PODS
+from weaveipam.daemon.http.policies import routes as policy_routes
 from weaveipam.daemon.http.replies import WARN_OF_HOLDER, WarnOfHolder
 from weaveipam.daemon.http.routes import CHANGE_WAITER
 from weaveipam.daemon.http.sources import ELECTION, FINDINGS, WORKLOADS
@@ -87,7 +88,6 @@ class Backend(NamedTuple):
         app[WORKLOADS] = self.kubernetes.workloads
         app[PREVIEW] = self.kubernetes.preview
         app[FIND_PODS] = self.kubernetes.find_pods
-        app[ISOLATED_PODS] = self.kubernetes.isolated_pods
         app[SERVICE_CIDRS] = self.kubernetes.service_cidrs
         app[FINDINGS] = self.findings
         app[EVENTS] = reporter.recent
@@ -110,6 +110,7 @@ async def open_listeners(
     spool = Spool(config.socket.with_name(SPOOL_NAME), config.data_dir / SPOOL_NAME, reporter)
     test_timings = {"settled_s": 1.0, "interval_s": 1.0} if config.preset == "test" else {}
     sandboxes = Sandboxes(config.data_dir, config.cni_socket)
+    enforcer = backend.kubernetes.enforcer
     plugin = create_plugin(
         stack,
         backend.ask,
@@ -117,6 +118,7 @@ async def open_listeners(
         sandboxes,
         pod_cache=backend.kubernetes.pods,
         last_routes=LastRoutes(config.cni_socket, config.data_dir),
+        enforcer=enforcer,
         **test_timings,
     )
     try:
@@ -131,7 +133,7 @@ async def open_listeners(
     stack.callback(unlink_unix, config.socket, listening.inode)
     local = application(backend.ask, backend.metrics.exposition, editor, reloader, tokens=tokens)
     backend.attach(local, sandboxes, reporter)
-    local.add_routes(report_routes())
+    local.add_routes([*report_routes(), *policy_routes(enforcer.feed if enforcer else None)])
     api = await serve(local, [listening.socket], reporter)
     stack.push_async_callback(api.cleanup)
     if config.http is not None:

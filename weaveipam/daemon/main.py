@@ -255,6 +255,8 @@ async def _start_backend(
         stack, reloader, ask, process.reporter, components.advertised, shared_keys
     )
     driver.on_revision = kubernetes.note_revision
+    if kubernetes.enforcer is not None:
+        components.inspector.describe_isolation = kubernetes.enforcer.describe
     driver.on_losses = process.losses.add
     sources = _finding_sources(process, components, kubernetes)
     findings = Findings(sources, kubernetes.checks, reloader.acknowledged)

@@ -14,10 +14,11 @@ from weaveipam.routing.kernel.iptables import IptablesError
 from weaveipam.routing.kernel.netlink import Netlink
 from weaveipam.routing.kernel.nft_schema import INET
 from weaveipam.routing.kernel.own_table import OwnTable
-from weaveipam.routing.pods import pod_routes, policy_gap, tunnel_filter
+from weaveipam.routing.pods import pod_routes, tunnel_filter
 from weaveipam.routing.pods.route_table import RouteMark, delete_route, marked_tables, read_routes
 from weaveipam.routing.pods.tunnel import delete_device
 from weaveipam.routing.pods.tunnel_addresses import key_of
+from weaveipam.routing.policies import messages as policy_messages
 from weaveipam.routing.services.driver.interface_holder import remove_all
 from weaveipam.routing.services.driver.responder import remove_responder
 from weaveipam.routing.state import mark_removed
@@ -54,7 +55,7 @@ def undo_kernel(config: RoutesConfig) -> Iterator[str]:
             yield "removed the tunnel"
         yield from remove_all(netlink)
         yield from remove_responder(netlink)
-    for name in (tunnel_filter.TABLE, policy_gap.TABLE, forward_watch.TABLE):
+    for name in (tunnel_filter.TABLE, policy_messages.TABLE, forward_watch.TABLE):
         if OwnTable(INET, name).remove():
             yield f"removed the nftables table {name}"
     try:

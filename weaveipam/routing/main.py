@@ -34,7 +34,6 @@ from weaveipam.routing.firewall.stale_flows import PortChanges
 from weaveipam.routing.kernel.iptables import IptablesError
 from weaveipam.routing.kernel.netlink import Netlink
 from weaveipam.routing.model import Port, View
-from weaveipam.routing.pods import policy_gap
 from weaveipam.routing.pods.departed_pods import DepartedPods
 from weaveipam.routing.pods.host import Host, ReconcileResult
 from weaveipam.routing.pods.host_ports import HostPorts
@@ -45,6 +44,7 @@ from weaveipam.routing.pods.tunnel import find_device
 from weaveipam.routing.pods.tunnel_addresses import TunnelAddresses
 from weaveipam.routing.pods.tunnel_filter import TunnelFilter
 from weaveipam.routing.pods.tunnel_tracking import TunnelTracking
+from weaveipam.routing.policies.follower import PolicyFollower
 from weaveipam.routing.rounds import Rounds
 from weaveipam.routing.services.calico import tunnel_findings
 from weaveipam.routing.services.driver.host import ServiceHost
@@ -130,6 +130,7 @@ class RoutesLoop:
         self._tracking = TunnelTracking(config.track_tunnel, log)
         self._filter_due = threading.Event()
         self._probe_sources = Sources()
+        self._policies = PolicyFollower(self._client, log)
         self._inspector = NetworkInspector(
             config,
             log,
@@ -137,6 +138,7 @@ class RoutesLoop:
             lambda: [*findings(), *self._findings()],
             self._announcer,
             self._probe_sources,
+            self._policies.inspect,
         )
         self._ended = False
 
@@ -184,7 +186,7 @@ class RoutesLoop:
                 had_tunnel = find_device(netlink) > 0
                 filter_tunnel = partial(self._filter_tunnel, had_tunnel=had_tunnel)
                 threading.Thread(target=filter_tunnel, name="tunnel", daemon=True).start()
-                threading.Thread(target=self._close_policy_gap, name="policies", daemon=True).start()
+                self._policies.start()
             self._owners.start()
             service_host = ServiceHost(self._config, Netlink())
             self._announcer.start(service_host)
@@ -384,15 +386,6 @@ class RoutesLoop:
                 exemption = self._tracking.exemption
                 sources.reconcile(outcome.tunnel, view, outcome.prefixes, exemption, time.monotonic())
             self._filter_due.wait(ROUND_S if outcome and outcome.tunnel else CHECK_S)
-
-    def _close_policy_gap(self) -> None:
-        """Blocks what the policy enforcer misses. Has its own thread, because it calls iptables."""
-        gap = policy_gap.PolicyGap(self._client.isolated_pods, self._log)
-        while True:
-            if self._outcome is not None:
-                gap.reconcile(self._outcome.prefixes, time.monotonic())
-            is_idle = self._outcome is not None and gap.version is None
-            time.sleep(policy_gap.DETECT_S if is_idle else policy_gap.POLL_S)
 
     def _wait_for_round(self, netlink: Netlink, events: RouteEvents, host: Host, nodes: int) -> str:
         """Waits until a full reconciliation is due, and returns why."""

@@ -20,7 +20,7 @@ from simulations.testbeds.waiting import async_wait_until
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.effects import Report
 from weaveipam.daemon.kubernetes.pod_cache import DAEMON_LABEL, LAST_APPLIED, PAUSE_S, PodCache
-from weaveipam.daemon.kubernetes.pods import MIRROR_ANNOTATION
+from weaveipam.daemon.kubernetes.pods import MIRROR_ANNOTATION, PodLookup
 from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import NAMESPACES, PODS, Client, Kind, Object
 from weaveipam.kube.watch import Changes
@@ -123,7 +123,8 @@ async def test_an_outage_delays_only_unknown_pods(own_api_server: ApiServer) -> 
         try:
             assert found == await directory.find("default", "known")
             since = time.monotonic()
-            assert (None, found.namespace, TIMEOUT) == await directory.find("default", "unknown", "some")
+            missing = await directory.find("default", "unknown", "some")
+            assert PodLookup(None, found.namespace, TIMEOUT) == missing
             assert time.monotonic() - since >= SHORT_S
         finally:
             await asyncio.to_thread(own_api_server.start)
@@ -137,7 +138,7 @@ async def test_a_server_that_does_not_answer() -> None:
         access = Access(f"http://127.0.0.1:{silent.getsockname()[1]}")
         async with following(access, reports) as directory:
             directory.wait_s, since = SHORT_S, time.monotonic()
-            assert (None, None, TIMEOUT) == await directory.find("shop", "web", "1")
+            assert PodLookup(None, None, TIMEOUT) == await directory.find("shop", "web", "1")
             assert time.monotonic() - since >= SHORT_S
 
 

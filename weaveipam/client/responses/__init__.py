@@ -11,6 +11,7 @@ from weaveipam.client.responses.common import *  # noqa: F403 - avoids repeating
 from weaveipam.client.responses.configuration import *  # noqa: F403 - avoids repeating every name
 from weaveipam.client.responses.descriptions import *  # noqa: F403 - avoids repeating every name
 from weaveipam.client.responses.members import *  # noqa: F403 - avoids repeating every name
+from weaveipam.client.responses.policies import *  # noqa: F403 - avoids repeating every name
 from weaveipam.client.responses.pools import *  # noqa: F403 - avoids repeating every name
 from weaveipam.client.responses.routing import *  # noqa: F403 - avoids repeating every name
 from weaveipam.client.responses.state import *  # noqa: F403 - avoids repeating every name

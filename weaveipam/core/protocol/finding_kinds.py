@@ -53,16 +53,17 @@ _NAMES = {
         routes-stopped routes-refused kernel-refused pool-not-routed nodes-unreachable address-not-announced
         cni-not-installed service-address-filtered service-link-dead kube-proxy-down default-route-lost
         services-not-watched service-address-unanswered port-filter-missing node-address-duplicate
+        policy-rules-missing
     """,
     Kind("network", "warning"): """
         firewall-drops-pods firewall-drops-tunnel firewall-drops-gossip firewall-drops-services conntrack-full
         route-overridden reverse-path-strict ipvs-without-strict-arp kube-proxy-masquerades-pods
-        policy-mark-conflict mtu-too-large node-behind-nat cni-not-first old-network-not-found pool-overlaps
+        policies-stale mtu-too-large node-behind-nat cni-not-first old-network-not-found pool-overlaps
         node-address-in-pool different-routes-mode different-routes-vni different-routes-port
         pod-routes-deleted inspection-failed firewall-incomplete node-address-missing calico-autodetection
         not-probed host-port-conflict kube-proxy-without-pod-cidr bridge-drops-services service-route-missing
         bgp-unavailable bgp-pool-uncovered bgp-copy-refused bgp-session-down bgp-status-unknown
-        host-port-hidden tunnel-source-unexpected policy-family-blocked
+        host-port-hidden tunnel-source-unexpected policy-rules-omitted
     """,
     Kind("kubernetes", "critical", "WeaveipamOutage"): "service-unannounced pod-without-network",
     Kind("kubernetes", "critical", "WeaveipamServicesUnwatched"): "services-unwatched",

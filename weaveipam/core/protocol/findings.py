@@ -37,6 +37,7 @@ OBJECT_UNSERVED = "object-unserved"
 RESERVED_ADDRESS_IN_USE = "reserved-address-in-use"
 BGP_STATUS_UNKNOWN = "bgp-status-unknown"
 SERVICE_UNANNOUNCED = "service-unannounced"
+POLICY_RULES_MISSING = "policy-rules-missing"
 SYMPTOMS = (REQUESTS_REFUSED, OBJECT_UNSERVED, SERVICE_UNANNOUNCED)
 DETAIL_CHARACTERS_MAX = 1000
 """The maximum length of a symptom's detail text."""

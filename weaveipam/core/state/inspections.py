@@ -50,7 +50,10 @@ class Inspections:
         return inspection is not None and not self._done.get(inspection, True)
 
     def network_for(self, inspection: Inspection | None) -> NodeNetwork | None:
-        """Returns the network state for a response. It includes probe results only if they were requested."""
+        """Returns the network state for a response. It has only the requested probe results and pod."""
         if inspection is None:
             return None
-        return self.network if inspection.depth is Depth.PACKETS else replace(self.network, probes=())
+        network = self.network if inspection.depth is Depth.PACKETS else replace(self.network, probes=())
+        if not network.isolation:
+            return network
+        return replace(network, isolation=tuple(it for it in network.isolation if it.pod == inspection.pod))

@@ -21,6 +21,7 @@ import json
 import secrets
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
+from dataclasses import replace
 from functools import partial
 from itertools import chain, repeat
 from pathlib import Path
@@ -34,6 +35,7 @@ from weaveipam.core.protocol.requests.network import (
     Depth,
     Inspection,
     NodeNetwork,
+    PodIsolation,
     Probe,
     ReportNetwork,
 )
@@ -134,6 +136,12 @@ class Inspector:
         self._failing: tuple[str, ...] = ()
         """The nodes for which the path monitor keeps failing, according to the last response."""
         self._suspects = Suspects()
+        self._drops: Mapping[str, int] = {}
+        """The drops of each isolated pod's chain, according to the last inspection of the host."""
+        self.describe_isolation: Callable[[Mapping[str, int]], tuple[PodIsolation, ...] | None] = lambda _: (
+            None
+        )
+        """Returns `NodeNetwork.isolation`, given the drops."""
 
     def schedule(self, inspection: Inspection) -> None:
         """Schedules an inspection to run as soon as possible."""
@@ -162,6 +170,9 @@ class Inspector:
                 # The report also carries the daemon's own findings, including the one about this failure.
                 await ask(ReportNetwork(complete(NodeNetwork()), inspections))
                 raise
+            network = replace(
+                network, isolation=self.describe_isolation(self._drops if network.routes else {})
+            )
             await ask(ReportNetwork(complete(network), inspections))
             if depth is Depth.LAST:
                 await asyncio.sleep(INTERVAL_S)
@@ -217,6 +228,8 @@ class Inspector:
                     document = json.loads(await reader.readline())
             network = _parse_network(document)
             self._failing = tuple(map(str, document.get("failing", ())))
+            if document.get("drops") is not None:
+                self._drops = document["drops"]
         except TimeoutError:
             what = f"did not respond within {RESPONSE_TIMEOUT_S:g} s"
         except (ConnectionError, FileNotFoundError):

@@ -22,8 +22,7 @@ from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.node_profile import NodeProfile, profile_from_document
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.values import Pool
-from weaveipam.daemon.events import RecentEvents
-from weaveipam.daemon.http.events import EVENTS
+from weaveipam.daemon.http.events import refuse_when_stopping
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
 from weaveipam.daemon.http.replies import as_json, reply
@@ -85,13 +84,7 @@ def routes() -> list[web.RouteDef]:
 async def _get_announcements(request: web.Request, query: Fields) -> web.Response:
     """Long-polls the announcements. The poll ends when the daemon stops, so that it cannot delay the exit."""
     polling = _reply(request, None, query["after"], query["wait"], query["since"])
-    return await first_of(polling, _refuse_when_stopping(request.app[EVENTS]))
-
-
-async def _refuse_when_stopping(recent: RecentEvents) -> web.Response:
-    while not recent.ended:
-        await recent.wait_for_event()
-    return await reply(Refusal(Reason.NOT_READY, "the daemon is stopping"))
+    return await first_of(polling, refuse_when_stopping(request))
 
 
 async def _report_profile(parser: _ReportParser, request: web.Request, query: Fields) -> web.Response:

@@ -49,3 +49,11 @@ def event_document(event: RecentEvent) -> responses.Event:
         "text": event.text,
     }
     return {**document, "trace": event.trace} if event.trace else document
+
+
+async def refuse_when_stopping(request: web.Request) -> web.Response:
+    """Returns once the daemon stops. A long poll races against this, so that it cannot delay the exit."""
+    recent = request.app[EVENTS]
+    while not recent.ended:
+        await recent.wait_for_event()
+    return await reply(Refusal(Reason.NOT_READY, "the daemon is stopping"))

@@ -576,11 +576,12 @@ _INTERNAL = {
         },
         is_internal=True,
     ),
-    "list_isolated_pods": Operation(
-        "GET /v1/pods/isolated",
-        dict[str, list[str]],
-        "List the addresses of this node's Kubernetes pods that a NetworkPolicy selects, by "
-        "`NAMESPACE/NAME`.",
+    "follow_policies": Operation(
+        "POST /v1/policies/updates",
+        responses.PolicyUpdate,
+        "Confirm that the kernel has a version of the NetworkPolicy rules, and wait for the next update.",
+        {"after": parameters.VERSION, "wait": parameters.WAIT_FOR_CHANGE},
+        is_local=True,
         is_internal=True,
     ),
     "report_node": Operation(

@@ -1,4 +1,4 @@
-"""The internal routes through which `weaveipam grpc` and `weaveipam routes` learn about Kubernetes pods."""
+"""The internal route through which `weaveipam grpc` learns about Kubernetes pods."""
 
 from __future__ import annotations
 
@@ -17,19 +17,11 @@ from weaveipam.errors import WeaveipamError
 FindPods: TypeAlias = Callable[[str, Collection[str], float], Awaitable[list[str]]]
 FIND_PODS: web.AppKey[FindPods | None] = web.AppKey("find_pods")
 """The application key for `PodLocator.find`, which only a daemon on Kubernetes has."""
-ISOLATED_PODS: web.AppKey[Callable[[], dict[str, list[str]] | None]] = web.AppKey("isolated_pods")
-"""The application key for `IsolatedPods.addresses`."""
 
 
 def routes() -> list[web.RouteDef]:
-    """Returns the routes below `/v1/pods`."""
-    return routes_of(find_pods=_find, list_isolated_pods=_list_isolated)
-
-
-async def _list_isolated(request: web.Request, _: Fields) -> web.Response:
-    if (pods := request.app.get(ISOLATED_PODS, dict)()) is None:
-        return await reply(Refusal(Reason.NOT_READY, "the daemon has not read the pods and policies yet"))
-    return as_json(pods)
+    """Returns the route `/v1/pods`."""
+    return routes_of(find_pods=_find)
 
 
 async def _find(request: web.Request, query: Fields) -> web.Response:

@@ -22,7 +22,7 @@ from typing import NamedTuple
 
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.retry import Retry
-from weaveipam.daemon.kubernetes.pods import Namespace, Pod, PodLookup, encode_pods, read_pods
+from weaveipam.daemon.kubernetes.pods import Namespace, Pod, PodLookup, encode_pods, named_ports_of, read_pods
 from weaveipam.daemon.kubernetes.services import calico, host_ports
 from weaveipam.errors import ConfigError
 from weaveipam.kube import frr
@@ -111,6 +111,8 @@ class PodCache:
         self._frr_down: set[Key] = set()
         self.on_change: Callable[[], None] = lambda: None
         """Called when `is_daemon_ready`, `calico_pods` or `is_frr_down` has changed."""
+        self.on_pod: Callable[[Key], None] = lambda _: None
+        """Called after a pod has been added, changed or deleted."""
         self._file = file
         self._has_unstored = asyncio.Event()
         pods, namespaces = read_pods(file) if file else ((), ())
@@ -163,6 +165,7 @@ class PodCache:
             self._arrivals[key] = item["metadata"]["uid"], time.monotonic()
             if not item["spec"]["hostNetwork"]:
                 self._prefetch_queue.put_nowait((key[0], time.monotonic()))
+        self.on_pod(key)
 
     async def _prefetch_namespaces(self) -> None:
         while True:
@@ -190,10 +193,20 @@ class PodCache:
         """
         return tuple(map(_parse_pod, self._pods.objects.values()))
 
+    def get(self, namespace: str, name: str, uid: str = "") -> Pod | None:
+        """Returns the last known state of a pod, without a request. The arguments are as for `find`."""
+        if item := self._pods.objects.get((namespace, name)):
+            return _matching_pod(_parse_pod(item), uid)
+        return None if self.is_synced else _matching_pod(self._stored.get((namespace, name)), uid)
+
     @property
     def is_synced(self) -> bool:
         """Whether the API server has listed the pods."""
         return self._pods.synced.is_set()
+
+    async def wait_until_synced(self) -> None:
+        """Returns once the API server has listed the pods."""
+        await self._pods.synced.wait()
 
     def is_daemon_ready(self) -> bool:
         """Returns whether this daemon's pod is ready and not being deleted, or True if that is unknown."""
@@ -260,11 +273,12 @@ class PodCache:
             pod, error = await self._query(key, uid, pod, since)
         elif self._requested_at(namespace) < now - REREAD_S:
             self._prefetch_queue.put_nowait((namespace, now))
+        read_at = since if pod else -math.inf
         if error and pod is None and not self.is_synced:
             pod = _matching_pod(self._stored.get(key), uid)
         cached = self._namespaces.get(namespace)
         found = cached.namespace if cached else None
-        return PodLookup(pod, found, "" if pod and found else error)
+        return PodLookup(pod, found, "" if pod and found else error, read_at)
 
     async def _query(self, key: Key, uid: str, pod: Pod | None, since: float) -> tuple[Pod | None, str]:
         """Caches a pod's namespace, and reads the pod unless `pod` is given. Returns it with any error."""
@@ -377,6 +391,7 @@ def _reduce_object(item: Object) -> Object:
         "calico": calico.environment_of(item),
         "is_frr_down": frr.is_down_in(item),
         "crio_ports": host_ports.crio_ports_of(item),
+        "named_ports": named_ports_of(spec),
     }
 
 
@@ -397,6 +412,7 @@ def _parse_pod(item: Object) -> Pod:
         any((owner.get("apiVersion"), owner["kind"]) == ("apps/v1", "StatefulSet") for owner in owners),
         metadata.get("creationTimestamp") or "",
         item["has_ended"],
+        ports=item["named_ports"],
     )
 
 

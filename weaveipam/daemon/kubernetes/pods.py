@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 import json
+import math
+import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, fields
+from itertools import repeat
 from pathlib import Path
 from typing import NamedTuple
+
+from weaveipam.kube.client import Object
 
 FILE_NAME = "pods.json"
 """The file in the data directory from which pods can restart while the API server is unreachable."""
@@ -16,6 +21,32 @@ The annotation that contains the UID that the kubelet assigns to a static pod.
 
 The mirror pod in the API server has a different UID.
 """
+_STATIC_UID = re.compile(r"[0-9a-f]{32}")
+"""The hash that the kubelet uses as a static pod's UID. The API server's UIDs contain hyphens."""
+
+
+def is_static_uid(uid: str) -> bool:
+    """Returns whether the UID that a container runtime uses is that of a static pod."""
+    return _STATIC_UID.fullmatch(uid) is not None
+
+
+class NamedPort(NamedTuple):
+    """A port of a container, to which a NetworkPolicy can refer by its name."""
+
+    protocol: str
+    name: str
+    number: int
+
+
+def named_ports_of(spec: Object) -> tuple[NamedPort, ...]:
+    """Returns the named ports in a pod's `spec`. As for a Service, those of sidecars count too."""
+    sidecars = (it for it in spec.get("initContainers") or () if it.get("restartPolicy") == "Always")
+    return tuple(
+        NamedPort(port.get("protocol", "TCP"), port["name"], port["containerPort"])
+        for container in (*(spec.get("containers") or ()), *sidecars)
+        for port in container.get("ports") or ()
+        if port.get("name")
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +60,7 @@ class Namespace:
 
 @dataclass(frozen=True, slots=True)
 class Pod:
-    """The fields of a Kubernetes pod that affect address allocation."""
+    """The fields of a Kubernetes pod that affect address allocation and NetworkPolicies."""
 
     namespace: str
     name: str
@@ -55,6 +86,7 @@ class Pod:
     """Whether the pod has succeeded or failed, and so will never run again."""
     has_known_labels: bool = True
     """False if only the container runtime has described the pod, which sends nothing but annotations."""
+    ports: tuple[NamedPort, ...] = ()
 
     def has_uid(self, uid: str) -> bool:
         """Returns whether a container runtime may know the pod by this UID."""
@@ -68,13 +100,18 @@ class PodLookup(NamedTuple):
     namespace: Namespace | None
     error: str = ""
     """Why the API server did not return what is missing. If this is empty, what is missing does not exist."""
+    read_at: float = -math.inf
+    """The monotonic time at which the API server first sent the pod. Minus infinity if it has not."""
 
 
 def encode_pods(pods: Iterable[Pod], namespaces: Iterable[Namespace]) -> bytes:
     """Returns the content of `FILE_NAME`. It omits the pods' status, which changes often."""
     unset = {"addresses": (), "has_current_addresses": False}
+    entries = [_fields_of(pod) | unset for pod in pods]
+    # The ports have a list of their own, because 0.13.0 rejects a pod with an unknown field.
+    ports = [entry.pop("ports") for entry in entries]
     return json.dumps(
-        {"pods": [_fields_of(pod) | unset for pod in pods], "namespaces": [*map(_fields_of, namespaces)]}
+        {"pods": entries, "ports": ports, "namespaces": [*map(_fields_of, namespaces)]}
     ).encode()
 
 
@@ -86,7 +123,10 @@ def read_pods(path: Path) -> tuple[list[Pod], list[Namespace]]:
     """Returns the stored pods and namespaces, or none if the file is missing or damaged."""
     try:
         stored = json.loads(path.read_bytes())
-        pods = [Pod(**pod | {"addresses": ()}) for pod in stored["pods"]]
+        pods = [
+            Pod(**pod | {"addresses": (), "ports": tuple(map(NamedPort._make, ports))})
+            for pod, ports in zip(stored["pods"], stored.get("ports", repeat(())), strict=False)
+        ]
         return pods, [Namespace(**it) for it in stored["namespaces"]]
     except (OSError, ValueError, KeyError, TypeError):
         return [], []

@@ -20,6 +20,7 @@ from weaveipam.daemon.keyring import COPY_NAME
 from weaveipam.daemon.kubernetes.bootstrap import PEERS_NAME
 from weaveipam.daemon.kubernetes.node_watch import LABELS_NAME, LATEST_UID_NAME, POD_CIDRS_NAME, UID_NAME
 from weaveipam.daemon.kubernetes.origin import ORIGIN_NAME, SET_ASIDE_NAME
+from weaveipam.daemon.kubernetes.policies import disk
 from weaveipam.daemon.kubernetes.services import snapshot
 from weaveipam.daemon.storage import history
 from weaveipam.daemon.storage.restored import RESTORED_NAME
@@ -32,7 +33,7 @@ REQUESTED = f"the data directory contains the directory {SET_ASIDE_NAME}"
 
 _STATE = (
     *(f"{STORE_NAME}*", f"{history.FILE_NAME}*", RESTORED_NAME, TOKENS_NAME, lastroutes.NAME),
-    *(COPY_NAME, PEERS_NAME, ORIGIN_NAME, snapshot.FILE_NAME),
+    *(COPY_NAME, PEERS_NAME, ORIGIN_NAME, snapshot.FILE_NAME, disk.FILE_NAME),
     *(UID_NAME, LATEST_UID_NAME, LABELS_NAME, POD_CIDRS_NAME),
 )
 """Glob patterns for the state files. Other files stay, because operators keep keys and certificates here."""

@@ -21,7 +21,6 @@ from weaveipam.daemon.kubernetes.bgp.advertiser import Advertiser
 from weaveipam.daemon.kubernetes.bootstrap import Bootstrap
 from weaveipam.daemon.kubernetes.check.checker import Checker
 from weaveipam.daemon.kubernetes.disk_witness import confirm_disk
-from weaveipam.daemon.kubernetes.isolated_pods import IsolatedPods
 from weaveipam.daemon.kubernetes.ledger_writer import LedgerWriter
 from weaveipam.daemon.kubernetes.node_address import addresses_in_pools
 from weaveipam.daemon.kubernetes.node_events import report_wait_reason
@@ -29,6 +28,7 @@ from weaveipam.daemon.kubernetes.node_watch import NodeWatch, stored_node_uid
 from weaveipam.daemon.kubernetes.pod_cache import PodCache
 from weaveipam.daemon.kubernetes.pod_locator import PodLocator
 from weaveipam.daemon.kubernetes.pods import FILE_NAME as PODS_FILE
+from weaveipam.daemon.kubernetes.policies.enforcer import Enforcer
 from weaveipam.daemon.kubernetes.registration import Registration
 from weaveipam.daemon.kubernetes.services.calico import detections
 from weaveipam.daemon.kubernetes.services.driver import ElectionDriver
@@ -67,8 +67,7 @@ class KubernetesParts(NamedTuple):
     preview: Callable[..., Awaitable[list[AnnouncementPreview]]] | None = None
     find_pods: Callable[[str, Collection[str], float], Awaitable[list[str]]] | None = None
     workloads: WorkloadReader | None = None
-    isolated_pods: Callable[[], dict[str, list[str]] | None] = dict
-    """Returns what `IsolatedPods.addresses` does."""
+    enforcer: Enforcer | None = None
     service_cidrs: Callable[[], Awaitable[list[ServiceCidr]]] | None = None
 
 
@@ -134,12 +133,12 @@ async def start_kubernetes(
     checker = Checker(client, keys, ask, services.announcing, refreshes_fast=config.preset == "test")
     stack.callback(checker.close)
     ledger = LedgerWriter(client, config.name, ask)
-    isolated = IsolatedPods(client, pods, report)
+    enforcer = Enforcer(pods, config.data_dir, config.socket.parent)
     watches = {
         "pod cache": pods.follow,
         "Services": services.follow,
         "BGP": bgp.run,
-        "policies": isolated.follow,
+        "policies": enforcer.run,
     }
     for name, work in watches.items():
         stop_with(stack, keep_running(name, work))
@@ -148,7 +147,7 @@ async def start_kubernetes(
         problems = addresses_in_pools(node.addresses, advertised.endpoint.host, config.socket)
         if ports := pods.crio_ports():
             problems += host_port_conflicts(config.name, ports, services.held())
-        return [*problems, *services.findings(), *bgp.health.findings]
+        return [*problems, *services.findings(), *bgp.health.findings, *enforcer.findings()]
 
     tasks: dict[str, Work] = {
         **({"encryption keys": partial(keys.follow, client, ask)} if keys else {}),
@@ -176,6 +175,6 @@ async def start_kubernetes(
         partial(preview, client, services.read_view),
         PodLocator(client).find,
         WorkloadReader(client),
-        isolated.addresses,
+        enforcer,
         partial(read_service_cidrs, client),
     )

@@ -21,7 +21,6 @@ from weaveipam.routing.check.firewalls import Nftables, read_drops
 from weaveipam.routing.check.forward_watch import ForwardWatch
 from weaveipam.routing.check.kube_proxy import FlushWatch, kube_proxy_findings, pod_prefixes
 from weaveipam.routing.check.local_policy import local_policy_findings
-from weaveipam.routing.check.policy_marks import mark_findings
 from weaveipam.routing.check.unanswered import unanswered_findings
 from weaveipam.routing.model import View
 from weaveipam.routing.pods.owners import member_addresses
@@ -86,7 +85,6 @@ class HostInspector:
             problems += self._service_findings(routed, facts, is_thorough=is_thorough)
             if self._config.pod_network:
                 problems += kube_proxy_findings(pod_prefixes(routed.view, routed.prefixes))
-                problems += mark_findings(routed.prefixes)
             self.conclude(problems)
 
     def conclude(self, problems: Sequence[Problem]) -> None:

@@ -36,6 +36,7 @@ class NetworkInspector:
         others: Returns additional findings about the host.
         announcer: Knows the Service addresses.
         sources: Supplies the source addresses of probes.
+        inspect_policies: Repairs the rules for NetworkPolicies, and returns the drops of each pod's chain.
     """
 
     def __init__(
@@ -46,10 +47,12 @@ class NetworkInspector:
         others: Callable[[], Sequence[Problem]],
         announcer: AnnouncerLoop,
         sources: Sources,
+        inspect_policies: Callable[[], Mapping[str, int]] = dict,
     ) -> None:
         self._config = config
         self._log = log
         self._repair = repair
+        self._inspect_policies = inspect_policies
         self._log_lock = threading.Lock()
         self._host = HostInspector(config, announcer, others, partial(self._report, "host"))
         self._paths = PathInspector(config, sources, self._report)
@@ -58,9 +61,10 @@ class NetworkInspector:
 
     def handle_request(self, document: Mapping[str, Any]) -> Mapping[str, object]:
         """Performs the inspection that a request specifies, and returns the network state."""
-        request, addresses = parse_request(document), []
+        request, addresses, drops = parse_request(document), [], None
         if request.depth is Depth.HOST:
             self._repair()
+            drops = self._inspect_policies()
         if (routed := self.routed) is not None:
             try:
                 self._inspect(routed, request)
@@ -79,6 +83,7 @@ class NetworkInspector:
             "subjects": [finding.subject for finding in findings],
             "settings": self._settings(),
             "addresses": addresses,
+            "drops": drops,
             "failing": self._paths.failing(),
             "probes": [dict(zip(_PROBE_FIELDS, result, strict=False)) for result in self._paths.results],
         }

@@ -12,7 +12,7 @@ from typing import TypeAlias
 from weaveipam.routing.kernel import nft_schema
 from weaveipam.routing.kernel.netlink import FAMILIES
 from weaveipam.routing.kernel.nft_schema import Values
-from weaveipam.routing.kernel.rules import IP_FAMILY, MARK, Action, Field
+from weaveipam.routing.kernel.rules import CT_STATE, IP_FAMILY, MARK, Action, Field
 from weaveipam.routing.model import Address
 
 Expressions: TypeAlias = list[Values]
@@ -20,10 +20,12 @@ Value: TypeAlias = Field | bytes | Expressions
 """A field, a constant, or the expressions that load a value."""
 
 _REG_1, _REG_2 = 1, 2
-_REG32_01 = 9
-"""The second four bytes of `_REG_1`."""
+_REG32_00, _REG32_BYTES = 8, 4
+"""The first four bytes of `_REG_1`. The following numbers are the following bytes."""
 _DYNSET_UPDATE = 1
-_FIB_RESULT_OIFNAME, _FIB_F_DADDR, _FIB_F_MARK = 2, 0x2, 0x4
+_FIB_RESULT_OIF, _FIB_RESULT_OIFNAME, _FIB_RESULT_ADDRTYPE = 1, 2, 3
+_FIB_F_SADDR, _FIB_F_DADDR, _FIB_F_MARK, _FIB_F_IIF = 0x1, 0x2, 0x4, 0x8
+_CT_STATE = 0
 _CSUM_INET, _L4CSUM_PSEUDOHDR, _ICMP_CHECKSUM_OFFSET = 1, 1, 2
 
 
@@ -33,7 +35,16 @@ def _expression(name: str, **values: object) -> Expressions:
 
 ROUTED_DEVICE = _expression("fib", dreg=_REG_1, result=_FIB_RESULT_OIFNAME, flags=_FIB_F_DADDR | _FIB_F_MARK)
 """The name of the device to which the destination and mark are routed. Empty for local delivery."""
+REVERSE_DEVICE = _expression("fib", dreg=_REG_1, result=_FIB_RESULT_OIF, flags=_FIB_F_SADDR | _FIB_F_IIF)
+"""The index of the incoming device if the source is routed to that device, and otherwise 0."""
+SOURCE_TYPE = _expression("fib", dreg=_REG_1, result=_FIB_RESULT_ADDRTYPE, flags=_FIB_F_SADDR)
+"""The type of the route to the source, such as `RTN_LOCAL`."""
 NOTRACK, COUNTER = _expression("notrack"), _expression("counter")
+
+
+def counter(packets: int) -> Expressions:
+    """Counts packets, starting at a number."""
+    return _expression("counter", packets=packets.to_bytes(8))
 
 
 def verdict(action: Action, **chain: str) -> Expressions:
@@ -52,15 +63,34 @@ def differs(value: Value, constant: bytes) -> Expressions:
     return _load(value) + _expression("cmp", sreg=_REG_1, op=nft_schema.CMP_NEQ, data={"value": constant})
 
 
+def is_between(value: Value, first: bytes, last: bytes) -> Expressions:
+    """Matches if a value is in an inclusive range."""
+    if first == last:
+        return equals(value, first)
+    bounds = {"from_data": {"value": first}, "to_data": {"value": last}}
+    return _load(value) + _expression("range", sreg=_REG_1, op=nft_schema.CMP_EQ, **bounds)
+
+
 def is_in(value: Value, set_name: str) -> Expressions:
     """Matches if a value is in a set."""
     return _load(value) + _expression("lookup", set=set_name, sreg=_REG_1)
 
 
+def is_pair_in(first: Field, second: Field, set_name: str) -> Expressions:
+    """Matches if the concatenation of two fields is in a set."""
+    loads = _load(first) + _payload(second, dreg=_REG32_00 + first.size // _REG32_BYTES)
+    return is_in(loads, set_name)
+
+
+def jump_by(value: Value, map_name: str) -> Expressions:
+    """Ends the rule with the verdict that a map has for a value, if it has one."""
+    return _load(value) + _expression("lookup", set=map_name, sreg=_REG_1, dreg=nft_schema.REG_VERDICT)
+
+
 def record(set_name: str, address: Field) -> Expressions:
     """Adds the packet's mark and address to a set of `Definition.records`. Fails if the set is full."""
     update = _expression("dynset", set=set_name, op=_DYNSET_UPDATE, sreg_key=_REG_1)
-    return _load(MARK) + _payload(address, dreg=_REG32_01) + update
+    return _load(MARK) + _payload(address, dreg=_REG32_00 + 1) + update
 
 
 def set_mark(value: Value) -> Expressions:
@@ -111,6 +141,8 @@ def _load(value: Value) -> Expressions:
     if value.mask:
         operands = {"len": value.size, "mask": {"value": value.mask}, "xor": {"value": value.xor}}
         return _load(value.masked(b"")) + _expression("bitwise", sreg=_REG_1, dreg=_REG_1, **operands)
+    if value == CT_STATE:
+        return _expression("ct", dreg=_REG_1, key=_CT_STATE)
     if value.source in nft_schema.META:
         return _expression("meta", dreg=_REG_1, key=nft_schema.META[value.source])
     return _payload(value, dreg=_REG_1)

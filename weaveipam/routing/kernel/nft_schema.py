@@ -31,19 +31,20 @@ EXPRESSIONS: Mapping[str, Schema] = {
     "dynset": {"set": (1, str), "op": (3, int), "sreg_key": (4, int)},
     "nat": {"type": (1, int), "family": (2, int), "reg_addr_min": (3, int)},
     "fwd": {"sreg_dev": (1, int)},
-    "counter": {"packets": (2, int)},
+    "counter": {"packets": (2, bytes)},
     "match": {"name": (1, str), "rev": (2, int), "info": (3, bytes)},
     "target": {"name": (1, str)},
 }
 """The schema of each expression's `data`, by the expression's name."""
 _EXPRESSION: Schema = {"name": (1, str), "data": (2, bytes)}
 _HOOK: Schema = {"hooknum": (1, int), "priority": (2, int), "dev": (3, str)}
-_ELEMENT: Schema = {"key": (1, DATA), "data": (2, DATA), "timeout": (4, bytes), "expiration": (5, int)}
+_EXPIRY: Schema = {"timeout": (4, bytes), "expiration": (5, int)}
+_ELEMENT: Schema = {"key": (1, DATA), "data": (2, DATA), "flags": (3, int), **_EXPIRY}
 _TABLE: Schema = {"table": (1, str)}
 TABLE: Schema = {**_TABLE, "flags": (2, int), "use": (3, int), "handle": (4, int)}
 CHAIN: Schema = {**_TABLE, "name": (3, str), "hook": (4, _HOOK), "policy": (5, int), "type": (7, str)}
 RULE: Schema = {**_TABLE, "chain": (2, str), "expressions": (4, [_EXPRESSION]), "userdata": (7, bytes)}
-_KEY: Schema = {"key_type": (4, int), "key_len": (5, int)}
+_KEY: Schema = {"key_type": (4, int), "key_len": (5, int), "data_type": (6, int)}
 _LIMITS: Schema = {"desc": (9, {"size": (1, int)}), "timeout": (11, bytes)}
 SET: Schema = {**_TABLE, **_KEY, **_LIMITS, "name": (2, str), "flags": (3, int), "id": (10, int)}
 ELEMENTS: Schema = {**_TABLE, "set": (2, str), "elements": (3, [_ELEMENT])}

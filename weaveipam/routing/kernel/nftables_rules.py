@@ -15,7 +15,7 @@ from functools import cache, partial
 
 from weaveipam.routing.kernel import nft_schema, rules
 from weaveipam.routing.kernel.iptables_rules import state_match, target_verdict
-from weaveipam.routing.kernel.netlink import FAMILIES, integer, string
+from weaveipam.routing.kernel.netlink import FAMILIES, string
 from weaveipam.routing.kernel.nft_netlink import RULES, SET_ELEMENTS, SETS, Connection, read_elements
 from weaveipam.routing.kernel.nft_schema import Object, expressions_of
 from weaveipam.routing.kernel.rules import Field, Match, Rule, Verdict
@@ -156,8 +156,6 @@ class _Decoder:
             field = source._replace(mask=values["mask"]["value"], xor=values["xor"]["value"])
         if "dreg" in values:
             self._registers[_position(values["dreg"])] = field
-        elif field == rules.MARK and (source := self._fields(values, 1)[0]).source == field.source:
-            self._rule.added_mark = integer(source.xor)
 
     def _fields(self, values: Object, size: int) -> tuple[Field, ...]:
         """Returns the fields in the first `size` bytes from an expression's source register."""

@@ -33,20 +33,20 @@ _LEASE = "lease"
 HAS_LEASE = is_in(MARK.masked(bytes(4)), _LEASE)
 """Matches until the table's lease expires, so that the rule does nothing unless a process maintains it."""
 _SET_TIMEOUT, _TYPE_IPV4, _TYPE_IPV6, _TYPE_MARK = 0x10, 7, 8, 19
-_ADDRESS_SETS = {4: {"key_type": _TYPE_IPV4, "key_len": 4}, 6: {"key_type": _TYPE_IPV6, "key_len": 16}}
+ADDRESS_SETS = {4: {"key_type": _TYPE_IPV4, "key_len": 4}, 6: {"key_type": _TYPE_IPV6, "key_len": 16}}
 _LEASE_SET = {"key_type": _TYPE_MARK, "key_len": 4, "flags": _SET_TIMEOUT}
-_SET_DYNAMIC, _TYPE_BITS = 0x20, 6
+SET_DYNAMIC, TYPE_BITS = 0x20, 6
 RECORD_S, _RECORDS_MAX = 5, 8192
 """For how many seconds a set of `Definition.records` keeps an element, and how many it can have."""
 _RECORD_SETS: Mapping[int, Values] = {
     version: {
-        "key_type": _TYPE_MARK << _TYPE_BITS | address["key_type"],
+        "key_type": _TYPE_MARK << TYPE_BITS | address["key_type"],
         "key_len": MARK.size + address["key_len"],
-        "flags": _SET_TIMEOUT | _SET_DYNAMIC,
+        "flags": _SET_TIMEOUT | SET_DYNAMIC,
         "timeout": (RECORD_S * 1000).to_bytes(8),
         "desc": {"size": _RECORDS_MAX},
     }
-    for version, address in _ADDRESS_SETS.items()
+    for version, address in ADDRESS_SETS.items()
 }
 _UNSUPPORTED = {
     errno.ENOENT,
@@ -156,7 +156,7 @@ class OwnTable:
         lease_s = 0.0
         with suppress(OSError), Connection() as connection:
             sets = [*connection.dump(SETS, self._family, table=self.name)]
-            for name in [it["name"] for it in sets if not it["flags"] & _SET_DYNAMIC]:
+            for name in [it["name"] for it in sets if not it["flags"] & SET_DYNAMIC]:
                 for element in read_elements(self._family, self.name, name):
                     if name == _LEASE:
                         lease_s = element["expiration"] / 1000
@@ -174,7 +174,7 @@ class OwnTable:
         with Connection() as connection:
             for rule in connection.dump(RULES, self._family, table=self.name):
                 counts[rule["chain"]] += sum(
-                    it["packets"] for name, it in expressions_of(rule) if name == "counter"
+                    int.from_bytes(it["packets"]) for name, it in expressions_of(rule) if name == "counter"
                 )
         return counts
 
@@ -199,23 +199,16 @@ class OwnTable:
         # The kernel requires a set to have an ID, although the rules refer to its name.
         yield create(SETS, name=_LEASE, id=0, **_LEASE_SET)
         for name, version in definition.sets.items():
-            yield create(SETS, name=name, id=0, **_ADDRESS_SETS[version])
+            yield create(SETS, name=name, id=0, **ADDRESS_SETS[version])
         for name, version in definition.records.items():
             yield create(SETS, name=name, id=0, **_RECORD_SETS[version])
         for chain in definition.chains:
-            if chain.hook:
-                device = {"dev": chain.device} if chain.device else {}
-                hook = {"hooknum": HOOKS[chain.hook], "priority": chain.priority, **device}
-                yield create(CHAINS, name=chain.name, hook=hook, type=chain.kind)
-            else:
-                yield create(CHAINS, name=chain.name)
-            yield from (create(RULES, chain=chain.name, expressions=rule) for rule in chain.rules)
+            yield from chain_messages(self._family, self.name, chain)
 
     def _change(self, message: Callable[..., bytes], elements: Iterable[Element]) -> Iterator[bytes]:
         for name, group in groupby(sorted(elements), lambda element: element[0]):
             keys = [{"key": {"value": key}} for _, key in group]
-            for start in range(0, len(keys), _ELEMENTS_MAX):
-                yield message(self._family, table=self.name, set=name, elements=keys[start:][:_ELEMENTS_MAX])
+            yield from element_messages(message, self._family, self.name, name, keys)
 
     def _renewal(self, lease_s: float) -> Iterator[bytes]:
         """Yields the changes that replace the lease. Before Linux 6.12, a timeout cannot be updated."""
@@ -223,3 +216,23 @@ class OwnTable:
             element = {"key": {"value": bytes(4)}, "timeout": math.ceil(lease_s * 1000).to_bytes(8)}
             yield SET_ELEMENTS.delete(self._family, table=self.name, set=_LEASE)
             yield SET_ELEMENTS.create(self._family, table=self.name, set=_LEASE, elements=[element])
+
+
+def chain_messages(family: int, table: str, chain: NftChain) -> Iterator[bytes]:
+    """Yields the messages that create a chain unless it exists, and append its rules."""
+    create = partial(Kind.create, family=family, table=table)
+    if chain.hook:
+        device = {"dev": chain.device} if chain.device else {}
+        hook = {"hooknum": HOOKS[chain.hook], "priority": chain.priority, **device}
+        yield create(CHAINS, name=chain.name, hook=hook, type=chain.kind)
+    else:
+        yield create(CHAINS, name=chain.name)
+    yield from (create(RULES, chain=chain.name, expressions=rule) for rule in chain.rules)
+
+
+def element_messages(
+    message: Callable[..., bytes], family: int, table: str, name: str, elements: Sequence[Values]
+) -> Iterator[bytes]:
+    """Yields the messages that create or delete elements of the set `name`."""
+    for start in range(0, len(elements), _ELEMENTS_MAX):
+        yield message(family, table=table, set=name, elements=elements[start : start + _ELEMENTS_MAX])

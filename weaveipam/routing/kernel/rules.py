@@ -9,7 +9,7 @@ from typing import Literal, NamedTuple, Protocol, TypeAlias
 
 Action: TypeAlias = Literal["accept", "drop", "return", "jump", "goto", "snat", "dnat"]
 
-CT_ESTABLISHED, CT_NEW, CT_UNTRACKED, IPS_SRC_NAT, IPS_DST_NAT = 0x2, 0x8, 0x40, 0x10, 0x20
+CT_ESTABLISHED, CT_RELATED, CT_NEW, CT_UNTRACKED, IPS_SRC_NAT, IPS_DST_NAT = 0x2, 0x4, 0x8, 0x40, 0x10, 0x20
 """Bits of `CT_STATE` and `CT_STATUS`."""
 
 
@@ -121,8 +121,6 @@ class Rule:
     matches: list[Match]
     verdict: Verdict | None = None
     comment: str = ""
-    added_mark: int = 0
-    """The bits that the rule adds to the packet's mark."""
     uses_connection: bool = False
     """Whether the rule reads or writes more of conntrack than `CT_STATE` and `CT_STATUS`."""
 

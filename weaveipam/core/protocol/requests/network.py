@@ -8,9 +8,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import IntEnum
+from typing import Annotated
 
 from ring.address import Family
+from ring.limits import Between
 from weaveipam.core.protocol.findings import Problem
+
+_POD_BYTES_MAX = 63 + 1 + 253
 
 
 class Depth(IntEnum):
@@ -33,6 +37,8 @@ class Inspection:
     depth: Depth = Depth.LAST
     number: int = 0
     """A random ID. A repeated request has the same ID, and is executed only once."""
+    pod: Annotated[str, Between(0, _POD_BYTES_MAX)] = ""
+    """The pod whose isolation to report too, as `NAMESPACE/NAME`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +59,20 @@ class Probe:
 
 
 @dataclass(frozen=True, slots=True)
+class PodIsolation:
+    """The NetworkPolicies that isolate a pod in one direction."""
+
+    pod: Annotated[str, Between(0, _POD_BYTES_MAX)]
+    direction: str
+    """`ingress` or `egress`."""
+    policies: tuple[str, ...]
+    """The names of the first policies, in order."""
+    policy_count: int
+    dropped: int | None
+    """The number of packets that no policy has allowed, or None if the kernel's counter is unknown."""
+
+
+@dataclass(frozen=True, slots=True)
 class NodeNetwork:
     """The state of one node's network."""
 
@@ -64,6 +84,8 @@ class NodeNetwork:
     addresses: tuple[str, ...] = ()
     """The node's own addresses in the pools, at most one per family."""
     probes: tuple[Probe, ...] = ()
+    isolation: tuple[PodIsolation, ...] | None = None
+    """None unless the node enforces NetworkPolicies. A response has only the pod of its inspection."""
 
 
 @dataclass(frozen=True, slots=True)

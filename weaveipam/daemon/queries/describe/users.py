@@ -18,6 +18,7 @@ from weaveipam.daemon.kubernetes.check.sandboxes import POD_REJECTED, POD_STUCK
 from weaveipam.daemon.kubernetes.check.services import CONTROLLER_DOWN, PENDING
 from weaveipam.daemon.kubernetes.services.model import ServedAddress
 from weaveipam.daemon.kubernetes.workloads import Endpoint, Workload
+from weaveipam.daemon.queries.describe.isolation import describe_isolation
 from weaveipam.daemon.queries.describe.relevance import Concerns, is_daemon_down
 from weaveipam.daemon.queries.describe.report import Report
 from weaveipam.daemon.queries.holders import user_in
@@ -127,6 +128,8 @@ async def describe_pod(report: Report, name: str) -> bool:
         allocations = await holders.listing(GetAllocations(key=idle_name_key(name)))
     report.addresses = await report.rows(allocations)
     await _note_assignments(report, name, pod)
+    if pod and pod.node and report.addresses:
+        await describe_isolation(report, name, pod.node)
     if pod or report.addresses:
         pod = await _add_findings_of_pod(report, name, pod)
     if all(row["state"] == "kept" for row in report.addresses):

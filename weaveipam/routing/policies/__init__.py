@@ -1,0 +1,1 @@
+"""The kernel's half of the NetworkPolicy enforcer. See `weaveipam/daemon/kubernetes/policies/README.md`."""

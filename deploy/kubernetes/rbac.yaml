@@ -47,7 +47,7 @@ rules:
     resources: [leases]
     resourceNames: [weaveipam-controller]
     verbs: [get]
-  # For `weaveipam check`: whether the kube-router of 0.13.0 is still installed.
+  # For `weaveipam check`: whether the kube-router of release 0.13 is still installed.
   - apiGroups: [apps]
     resources: [daemonsets]
     resourceNames: [weaveipam-network-policy]
@@ -123,7 +123,7 @@ rules:
   - apiGroups: [rbac.authorization.k8s.io]
     resources: [clusterrolebindings]
     resourceNames: [weaveipam-announce, weaveipam-enforce]
-    verbs: [list, watch]
+    verbs: [get, list, watch]
   # For `weaveipam check`: NetworkPolicies that are not enforced.
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]

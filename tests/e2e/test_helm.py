@@ -17,8 +17,9 @@ from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.kubernetes.programs import program
 from support.chart import ROOT, needs_helm
 from support.kubernetes_page import Shell, sections
-from support.releases import PREVIOUS, RELEASE_0_11, RELEASE_0_12, check_out
+from support.releases import PREVIOUS, RELEASE_0_11, RELEASE_0_12, RELEASE_0_13, check_out
 from weaveipam import __version__
+from weaveipam.config.cluster_facts import ENFORCE_BINDING, KUBE_ROUTER
 
 pytestmark = [needs_helm, pytest.mark.slow]
 
@@ -86,6 +87,12 @@ class Administrator(Shell):
         """Creates a DaemonSet with the name of another product's."""
         manifest = "deploy/kubernetes/uninstall/daemonset.yaml"
         self.run(f"sed s/weaveipam-uninstall/{name}/ {manifest} | kubectl create -f -")
+
+    def imitate_k3s(self, *flags: str) -> None:
+        """Creates or changes the Node of a K3s server with these flags."""
+        metadata = {"name": "k3s", "annotations": {"k3s.io/node-args": json.dumps(["server", *flags])}}
+        node = json.dumps({"apiVersion": "v1", "kind": "Node", "metadata": metadata})
+        self.run(f"kubectl apply -f - <<< '{node}'")
 
     def write(self, patches: dict[str, dict[str, Any]]) -> None:
         """Changes objects under the name of weaveipam's processes."""
@@ -319,23 +326,16 @@ def test_microk8s_needs_other_addresses_while_calico_runs(user: Administrator) -
     assert "no-cert-reissue" in notes
 
 
-def test_k3s_keeps_its_enforcer_but_not_its_flannel(user: Administrator) -> None:
-    """The chart rejects a second pod network or policy controller beside those that K3s runs."""
+def test_k3s_gets_our_enforcer_but_no_second_pod_network(user: Administrator) -> None:
+    """The chart rejects a pod network beside K3s's Flannel, and enforces policies whatever K3s does."""
     install = f"{INSTALL} --dry-run=server --set distribution=k3s"
-    annotate = "kubectl annotate node k3s --overwrite k3s.io/node-args="
-    user.run(
-        """echo '{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "k3s"}}' | kubectl create -f -"""
-    )
-    try:
-        user.run(f"""{annotate}'["server"]'""")
-        assert "K3s still runs Flannel on k3s" in user.run(install, fails=True)
-        user.run(f"{install},podNetwork.migration=true --set 'podNetwork.ranges={{10.41.0.0/16}}'")
-        user.run(f"""{annotate}'["server","--flannel-backend","none"]'""")
-        assert "K3s already enforces" in user.run(f"{install},networkPolicy.enabled=true", fails=True)
-        user.run(f"""{annotate}'["server","--flannel-backend","none","--disable-network-policy","true"]'""")
-        user.run(f"{install},networkPolicy.enabled=true")
-    finally:
-        user.run("kubectl delete node k3s")
+    user.imitate_k3s()
+    assert "K3s still runs Flannel on k3s" in user.run(install, fails=True)
+    migration = "podNetwork.migration=true --set 'podNetwork.ranges={10.41.0.0/16}'"
+    assert f"name: {ENFORCE_BINDING}" in user.run(f"{install},{migration}")
+    for flags in ((), ("--disable-network-policy", "true")):
+        user.imitate_k3s("--flannel-backend", "none", *flags)
+        assert f"name: {ENFORCE_BINDING}" in user.run(install)
 
 
 def test_a_bundled_pod_network_keeps_its_addresses(user: Administrator) -> None:
@@ -490,8 +490,8 @@ def test_weave_net_needs_other_ports(user: Administrator) -> None:
 
 
 def has_enforcer(user: Administrator) -> bool:
-    """Whether the release runs kube-router."""
-    return "daemonset.apps/weaveipam-network-policy" in user.left()
+    """Whether the daemons are to enforce policies."""
+    return bool(user.run(f"kubectl get clusterrolebinding {ENFORCE_BINDING} --ignore-not-found"))
 
 
 def test_a_new_pod_network_gets_the_enforcer_and_keeps_it(user: Administrator) -> None:
@@ -501,6 +501,47 @@ def test_a_new_pod_network_gets_the_enforcer_and_keeps_it(user: Administrator) -
     assert has_enforcer(user)
     user.run(UPGRADE)
     assert has_enforcer(user)
+
+
+@pytest.mark.parametrize("flags", ["", "--server-side=false"])
+def test_an_upgrade_keeps_kube_router_until_it_is_deleted(user: Administrator, flags: str) -> None:
+    """kube-router stays unchanged, no later upgrade brings it back, and a rollback to 0.13.0 does."""
+    kinds = ("daemonset", "serviceaccount", "clusterrole", "clusterrolebinding")
+    names = [f"{kind}/{KUBE_ROUTER}" for kind in kinds]
+    stored = "networkPolicy.image=mirror:1,networkPolicy.extraArgs={--v=1},resources.kube-router.limits.cpu=1"
+    released = check_out(RELEASE_0_13, user.checkout / "released", CHART)
+    user.run(f"helm install weaveipam {released / CHART} -n kube-system {flags} --set '{stored}'")
+    before = user.contents(*names)
+
+    for command in (UPGRADE, "helm rollback weaveipam -n kube-system", UPGRADE, UPGRADE):
+        user.run(command)
+        assert (command == UPGRADE) == has_enforcer(user)
+        assert before == user.contents(*names)
+    user.run(f"kubectl -n kube-system delete {names[0]}")
+    user.run(UPGRADE)
+    assert has_enforcer(user)
+    assert not [name for name in user.left() if KUBE_ROUTER in name]
+
+    user.run("helm rollback weaveipam 1 -n kube-system")
+    assert not has_enforcer(user)
+    assert before[0][1:] == user.contents(*names)[0][1:]
+
+
+def test_an_upgrade_on_k3s_enables_the_enforcer_or_asks(user: Administrator) -> None:
+    """The `false` that 0.13.0 needed on K3s stops the upgrade, until the operator chooses an enforcer."""
+    user.imitate_k3s("--flannel-backend", "none")
+    released = check_out(RELEASE_0_13, user.checkout / "released", CHART)
+    user.run(f"helm install weaveipam {released / CHART} -n kube-system --set distribution=k3s")
+    assert f"name: {ENFORCE_BINDING}" in user.run(f"{UPGRADE} --dry-run=server")
+
+    user.run(f"cd released; {UPGRADE} {NO_ENFORCER}")
+    error = user.run(UPGRADE, fails=True)
+    assert "set networkPolicy.enabled=true" in error
+    user.run(f"{UPGRADE} --dry-run=server --set networkPolicy.enabled=true")
+    user.run(error.partition("first run\n")[2].splitlines()[0])
+    for values in ("", "--set networkPolicy.enabled=null"):
+        user.run(f"{UPGRADE} {values}")
+        assert not has_enforcer(user)
 
 
 def test_dormant_policies_take_effect_only_on_request(user: Administrator, tmp_path: Path) -> None:

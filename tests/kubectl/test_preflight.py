@@ -20,6 +20,7 @@ from simulations.testbeds.kubernetes.programs import find
 from support.bgp import minimal_crd
 from support.chart import ROOT, needs_helm
 from support.kubernetes_page import Kubectl, sections
+from support.releases import RELEASE_0_13, check_out
 from weaveipam.cli import kubectl_plugin
 from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.kube import frr
@@ -468,6 +469,31 @@ def test_an_upgrade_keeps_the_effect_of_policies_and_names_unselected_holders(us
 
     assert "--set networkPolicy.enabled=false" in command
     assert "unless you widen the selector: Service kube-system/web." in report
+
+
+@needs_helm
+@pytest.mark.slow
+@pytest.mark.parametrize("is_k3s", [False, True], ids=["bundled", "k3s"])
+def test_an_upgrade_from_kube_router_lists_policies_with_both_directions(
+    user: Operator, is_k3s: bool
+) -> None:
+    """The command enables our enforcer, and the list is gone once that enforces the policies."""
+    values = "--set distribution=k3s,networkPolicy.enabled=false" if is_k3s else ""
+    user.create(server("k3s", "--flannel-backend none") if is_k3s else node())
+    released = check_out(RELEASE_0_13, user.checkout / "released", "deploy/helm")
+    user.run(f"helm install weaveipam {released}/deploy/helm/weaveipam -n kube-system {values}")
+    for name, rules in (("one-way", {"policyTypes": ["Egress"]}), ("two-way", {"egress": [{}]})):
+        policy = {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": name}}
+        user.create(policy | {"spec": {"podSelector": {}, **rules}}, namespace="default")
+
+    command, before = user.preflight("pod-network")
+    user.run(command)
+    _, after = user.preflight("pod-network")
+    user.run("kubectl -n default delete networkpolicy --all; helm uninstall weaveipam -n kube-system")
+
+    assert "--set networkPolicy.enabled=true" in command
+    assert "traffic that works today can stop: default/two-way." in " ".join(before.split())
+    assert "two-way" not in after
 
 
 @needs_helm

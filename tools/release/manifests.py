@@ -13,7 +13,7 @@ from weaveipam import __version__
 
 DEPLOY = ROOT / "deploy"
 _FILES = {
-    "weaveipam.yaml": ("kubernetes", "a pod network without a NetworkPolicy enforcer"),
+    "weaveipam.yaml": ("kubernetes", "a pod network that enforces no NetworkPolicies"),
     "weaveipam-services.yaml": ("services", "addresses for Services of type LoadBalancer"),
     "weaveipam-uninstall.yaml": ("kubernetes/uninstall", "cleans the nodes after you have deleted the rest"),
 }

@@ -374,9 +374,13 @@ TEMPLATE_LABEL = "weaveipam.io/template"
 EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
 """The label of the nodes that announce no Service address."""
 ENFORCED_BY = "weaveipam.io/policies-enforced-by"
-"""An annotation on weaveipam's DaemonSet. Any non-empty value declares that NetworkPolicies are enforced."""
-ENFORCER = "weaveipam-network-policy"
-"""The DaemonSet in deploy/presets/network-policy. That preset also sets `ENFORCED_BY` to this name."""
+"""An annotation on weaveipam's DaemonSet, which declares that another program enforces NetworkPolicies."""
+KUBE_ROUTER = "weaveipam-network-policy"
+"""
+The DaemonSet and the RBAC objects of the kube-router that 0.13.0 installed.
+
+deploy/presets/network-policy sets `ENFORCED_BY` to this name, which therefore declares no other program.
+"""
 ENFORCE_BINDING = "weaveipam-enforce"
 """The ClusterRoleBinding in deploy/presets/network-policy. The daemons enforce policies while it exists."""
 RELEASES, RELEASES_KEY = "weaveipam-service-releases", "releases"
@@ -418,6 +422,12 @@ def how_to_configure_proxy(flag: str, distribution: str = "") -> str:
     talos = "With Talos, change the machine configuration, and run talosctl upgrade-k8s"
     known = {"kubeadm": kubeadm, "k3s": rancher, "rke2": rancher, "talos": talos}
     return known.get(distribution, f"{kubeadm}. {rancher}")
+
+
+def declared_enforcer(annotations: dict[str, str]) -> str:
+    """Returns the other enforcer that the annotations of weaveipam's DaemonSet declare, or ""."""
+    name = annotations.get(ENFORCED_BY, "")
+    return "" if name == KUBE_ROUTER else name
 
 
 def explain_shared_address(address: str, nodes: str) -> str:
@@ -771,15 +781,25 @@ class Cluster:
         return self.distribution == "k3s" and not is_true(self.server_flag("disable-network-policy"))
 
     @cached_property
-    def declared_enforcer(self) -> str:
-        """The enforcer of NetworkPolicies that weaveipam's DaemonSet names."""
-        metadata = self.reader.get("daemonset/weaveipam").get("metadata", {})
-        return str(metadata.get("annotations", {}).get(ENFORCED_BY, ""))
+    def has_bundled_kube_router(self) -> bool:
+        """Whether the kube-router of 0.13.0 is installed."""
+        return bool(self.reader.get(f"daemonset/{KUBE_ROUTER}"))
 
     @cached_property
-    def policy_count(self) -> int:
-        """The number of NetworkPolicies."""
-        return len(self.reader.items("networkpolicies.networking.k8s.io", "--all-namespaces"))
+    def has_our_enforcer(self) -> bool:
+        """Whether weaveipam's daemons enforce NetworkPolicies."""
+        return bool(self.reader.get(f"clusterrolebinding/{ENFORCE_BINDING}"))
+
+    @cached_property
+    def other_enforcer(self) -> str:
+        """The other enforcer of NetworkPolicies that weaveipam's DaemonSet declares."""
+        metadata = self.reader.get("daemonset/weaveipam").get("metadata", {})
+        return declared_enforcer(metadata.get("annotations", {}))
+
+    @cached_property
+    def policies(self) -> list[Object]:
+        """The NetworkPolicies."""
+        return self.reader.items("networkpolicies.networking.k8s.io", "--all-namespaces")
 
     @cached_property
     def pod_cidrs(self) -> list[Cidr]:
@@ -1073,10 +1093,6 @@ MIGRATIONS = {
 """The heading in the manual for each other load balancer."""
 MIGRATION_ENFORCES = {"Flannel": False, "Calico": True, "Canal": True, "Weave Net": True}
 """The pod networks that a live migration can replace, and whether each enforces NetworkPolicies."""
-ASSUMED_SERVICE_CIDR = "10.96.0.0/12"
-"""
-The Service CIDR that kube-router assumes. It matters only for IPVS, where Service traffic enters the host.
-"""
 
 
 @dataclass
@@ -1146,11 +1162,13 @@ def _choose_pod_cidrs(cluster: Cluster, plan: Plan) -> None:
             'network" in the manual. For a new cluster, see "Kubernetes distributions".'
         )
         if cluster.pod_network in MIGRATION_ENFORCES:
-            is_needed = MIGRATION_ENFORCES[cluster.pod_network] and not cluster.has_built_in_enforcer
+            is_needed = MIGRATION_ENFORCES[cluster.pod_network] or cluster.has_built_in_enforcer
             plan.notes.append(
                 f"In a migration, set networkPolicy.enabled={str(is_needed).lower()}, which keeps the effect "
                 "of NetworkPolicies as it is."
             )
+            if cluster.has_built_in_enforcer:
+                _name_two_way_policies(cluster, plan)
         return
     plan.pod_cidrs = plan.pod_cidrs or cluster.pod_cidrs
     if "nodes" in cluster.reader.forbidden:
@@ -1167,24 +1185,53 @@ def _choose_pod_cidrs(cluster: Cluster, plan: Plan) -> None:
 def _choose_enforcer(cluster: Cluster, plan: Plan) -> None:
     """Enables the enforcer for a new pod network, and keeps the effect of policies in an existing one."""
     if cluster.pod_network == "weaveipam":
-        if cluster.declared_enforcer or cluster.has_built_in_enforcer:
+        if cluster.has_our_enforcer or cluster.other_enforcer:
             return
-        is_enabled = False
+        is_enabled = cluster.has_bundled_kube_router or cluster.has_built_in_enforcer
+        if is_enabled:
+            _replace_kube_router(cluster, plan)
     elif "pod-network" in plan.features and plan.has_command:
-        is_enabled = not cluster.has_built_in_enforcer and not (cluster.pod_network and cluster.policy_count)
-        uses_ipvs = cluster.proxy is not None and cluster.proxy.mode == "ipvs"
-        if is_enabled and uses_ipvs and join_cidrs(cluster.service_cidrs) not in {"", ASSUMED_SERVICE_CIDR}:
-            first = {cidr.version: cidr for cidr in reversed(cluster.service_cidrs)}
-            plan.values["networkPolicy.extraArgs"] = [
-                f"--service-cluster-ip-range={it}" for it in first.values()
-            ]
+        is_enabled = cluster.has_built_in_enforcer or not (cluster.pod_network and cluster.policies)
     else:
         return
     plan.values["networkPolicy.enabled"] = is_enabled
-    if not (is_enabled or cluster.has_built_in_enforcer) and cluster.policy_count:
+    if not is_enabled and cluster.policies:
         plan.notes.append(
             "The cluster's NetworkPolicies may never have been in force, so these values do not enforce "
             "them. Review them, and then set networkPolicy.enabled to true."
+        )
+
+
+def _replace_kube_router(cluster: Cluster, plan: Plan) -> None:
+    """Explains the upgrade in which our enforcer takes over from kube-router."""
+    _name_two_way_policies(cluster, plan)
+    if all(cluster.release):
+        return
+    if cluster.has_bundled_kube_router:
+        plan.notes.append(
+            "weaveipam now enforces NetworkPolicies itself, but needs kube-router until the rollout is "
+            "complete. If your tool prunes objects, disable pruning for this upgrade."
+        )
+    else:
+        plan.notes.append(
+            "weaveipam now enforces NetworkPolicies on K3s too. With Kustomize, apply "
+            "deploy/pod-network/k3s, or add the component network-policy to your preset."
+        )
+
+
+def _name_two_way_policies(cluster: Cluster, plan: Plan) -> None:
+    """Lists the policies under which kube-router has allowed more than they specify."""
+    names = [
+        qualified_name(policy)
+        for policy in cluster.policies
+        if {"Ingress", "Egress"} <= set(policy["spec"]["policyTypes"])
+    ]
+    if names:
+        plan.notes.append(
+            "These NetworkPolicies have both directions. Between the pods that such a policy selects, "
+            "kube-router allows a connection if either direction does, whereas weaveipam requires both, as "
+            "Kubernetes specifies. Review them, because traffic that works today can stop: "
+            f"{', '.join(names)}."
         )
 
 

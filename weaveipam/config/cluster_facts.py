@@ -11,9 +11,13 @@ TEMPLATE_LABEL = "weaveipam.io/template"
 EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
 """The label of the nodes that announce no Service address."""
 ENFORCED_BY = "weaveipam.io/policies-enforced-by"
-"""An annotation on weaveipam's DaemonSet. Any non-empty value declares that NetworkPolicies are enforced."""
-ENFORCER = "weaveipam-network-policy"
-"""The DaemonSet in deploy/presets/network-policy. That preset also sets `ENFORCED_BY` to this name."""
+"""An annotation on weaveipam's DaemonSet, which declares that another program enforces NetworkPolicies."""
+KUBE_ROUTER = "weaveipam-network-policy"
+"""
+The DaemonSet and the RBAC objects of the kube-router that 0.13.0 installed.
+
+deploy/presets/network-policy sets `ENFORCED_BY` to this name, which therefore declares no other program.
+"""
 ENFORCE_BINDING = "weaveipam-enforce"
 """The ClusterRoleBinding in deploy/presets/network-policy. The daemons enforce policies while it exists."""
 RELEASES, RELEASES_KEY = "weaveipam-service-releases", "releases"
@@ -55,6 +59,12 @@ def how_to_configure_proxy(flag: str, distribution: str = "") -> str:
     talos = "With Talos, change the machine configuration, and run talosctl upgrade-k8s"
     known = {"kubeadm": kubeadm, "k3s": rancher, "rke2": rancher, "talos": talos}
     return known.get(distribution, f"{kubeadm}. {rancher}")
+
+
+def declared_enforcer(annotations: dict[str, str]) -> str:
+    """Returns the other enforcer that the annotations of weaveipam's DaemonSet declare, or ""."""
+    name = annotations.get(ENFORCED_BY, "")
+    return "" if name == KUBE_ROUTER else name
 
 
 def explain_shared_address(address: str, nodes: str) -> str:

@@ -1,8 +1,8 @@
 """
-Warns that NetworkPolicies have no effect, because weaveipam does not enforce them.
+Warns that NetworkPolicies have no effect.
 
-Each policy gets a warning event until the operator declares an enforcer in an annotation on the DaemonSet.
-K3s has its own enforcer, which needs no annotation.
+Each policy gets a warning event until the operator enables our enforcer, or declares another one in an
+annotation on the DaemonSet. K3s has its own enforcer, which needs no annotation.
 """
 
 from __future__ import annotations
@@ -11,24 +11,36 @@ from functools import partial
 
 from weaveipam.controller.manager import Controller, Manager
 from weaveipam.controller.shared_kinds import ALL_NODES
+from weaveipam.kube.client import DAEMON_SETS, NotFoundError
 from weaveipam.kube.events import REPEAT_S, Event
 from weaveipam.kube.informer import Key, Source
+from weaveipam.kube.migration import is_migrating
 from weaveipam.kube.objects import only_identity
-from weaveipam.kube.policies import POLICIES, advice, enables_k3s_enforcer, read_enforcement
+from weaveipam.kube.policies import (
+    DAEMON_SET,
+    POLICIES,
+    advice,
+    declares_other_enforcer,
+    enables_k3s_enforcer,
+    is_enforcer_enabled,
+)
 from weaveipam.kube.workqueue import DONE, Result
 
 
 def register(manager: Manager) -> None:
-    """Registers the NetworkPolicy controller, which runs while no enforcer is declared."""
-    manager.add_while("policies", partial(_find_advice, manager), _setup)
+    """Registers the NetworkPolicy controller, which runs while no enforcer is enabled or declared."""
+    manager.add_while("policies", partial(find_advice, manager), _setup)
 
 
-async def _find_advice(manager: Manager) -> str | None:
+async def find_advice(manager: Manager) -> str | None:
     """Returns the advice to include in the warnings, or None if no warning is needed."""
-    enforcement = await read_enforcement(manager.cached, manager.namespace)
-    if not enforcement.is_missing:
+    try:
+        daemons = await manager.cached.get(DAEMON_SETS, DAEMON_SET, manager.namespace)
+    except NotFoundError:
         return None
-    return advice(manager.namespace, migrating=enforcement.is_migrating)
+    if declares_other_enforcer(daemons) or await is_enforcer_enabled(manager.cached):
+        return None
+    return advice(manager.namespace, migrating=is_migrating(daemons["spec"]["template"]["spec"]))
 
 
 async def _setup(controller: Controller, steps: str) -> None:

@@ -1,5 +1,5 @@
-# Only for the daemons and the controller of 0.13.0, which would otherwise warn about every NetworkPolicy
-# during an upgrade. This release ignores the value.
+# Only for the daemons and the controller of release 0.13, which would otherwise warn about every
+# NetworkPolicy during an upgrade. This release ignores the value.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:

@@ -9,7 +9,13 @@ from functools import cached_property
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from typing import NamedTuple, Union
 
-from weaveipam.config.cluster_facts import ENFORCED_BY, EXCLUDED, K3S_ARGUMENTS
+from weaveipam.config.cluster_facts import (
+    ENFORCE_BINDING,
+    EXCLUDED,
+    K3S_ARGUMENTS,
+    KUBE_ROUTER,
+    declared_enforcer,
+)
 from weaveipam.config.go_flags import is_true, parse_server_flags
 from weaveipam.kubectl.objects import qualified_name, status_addresses
 from weaveipam.kubectl.preflight.presets import PRESET_CIDRS
@@ -201,15 +207,25 @@ class Cluster:
         return self.distribution == "k3s" and not is_true(self.server_flag("disable-network-policy"))
 
     @cached_property
-    def declared_enforcer(self) -> str:
-        """The enforcer of NetworkPolicies that weaveipam's DaemonSet names."""
-        metadata = self.reader.get("daemonset/weaveipam").get("metadata", {})
-        return str(metadata.get("annotations", {}).get(ENFORCED_BY, ""))
+    def has_bundled_kube_router(self) -> bool:
+        """Whether the kube-router of 0.13.0 is installed."""
+        return bool(self.reader.get(f"daemonset/{KUBE_ROUTER}"))
 
     @cached_property
-    def policy_count(self) -> int:
-        """The number of NetworkPolicies."""
-        return len(self.reader.items("networkpolicies.networking.k8s.io", "--all-namespaces"))
+    def has_our_enforcer(self) -> bool:
+        """Whether weaveipam's daemons enforce NetworkPolicies."""
+        return bool(self.reader.get(f"clusterrolebinding/{ENFORCE_BINDING}"))
+
+    @cached_property
+    def other_enforcer(self) -> str:
+        """The other enforcer of NetworkPolicies that weaveipam's DaemonSet declares."""
+        metadata = self.reader.get("daemonset/weaveipam").get("metadata", {})
+        return declared_enforcer(metadata.get("annotations", {}))
+
+    @cached_property
+    def policies(self) -> list[Object]:
+        """The NetworkPolicies."""
+        return self.reader.items("networkpolicies.networking.k8s.io", "--all-namespaces")
 
     @cached_property
     def pod_cidrs(self) -> list[Cidr]:

@@ -13,6 +13,7 @@ from weaveipam.config.cluster_facts import (
     how_to_configure_proxy,
 )
 from weaveipam.config.go_flags import is_true
+from weaveipam.kubectl.objects import qualified_name
 from weaveipam.kubectl.preflight.cluster import UNRECOGNIZED, Cidr, Cluster, join_cidrs, parse_cidrs
 from weaveipam.kubectl.preflight.presets import DEFAULT_CIDR, PRESET_CIDRS
 from weaveipam.kubectl.preflight.unselected import unselected_holders
@@ -30,10 +31,6 @@ MIGRATIONS = {
 """The heading in the manual for each other load balancer."""
 MIGRATION_ENFORCES = {"Flannel": False, "Calico": True, "Canal": True, "Weave Net": True}
 """The pod networks that a live migration can replace, and whether each enforces NetworkPolicies."""
-ASSUMED_SERVICE_CIDR = "10.96.0.0/12"
-"""
-The Service CIDR that kube-router assumes. It matters only for IPVS, where Service traffic enters the host.
-"""
 
 
 @dataclass
@@ -103,11 +100,13 @@ def _choose_pod_cidrs(cluster: Cluster, plan: Plan) -> None:
             'network" in the manual. For a new cluster, see "Kubernetes distributions".'
         )
         if cluster.pod_network in MIGRATION_ENFORCES:
-            is_needed = MIGRATION_ENFORCES[cluster.pod_network] and not cluster.has_built_in_enforcer
+            is_needed = MIGRATION_ENFORCES[cluster.pod_network] or cluster.has_built_in_enforcer
             plan.notes.append(
                 f"In a migration, set networkPolicy.enabled={str(is_needed).lower()}, which keeps the effect "
                 "of NetworkPolicies as it is."
             )
+            if cluster.has_built_in_enforcer:
+                _name_two_way_policies(cluster, plan)
         return
     plan.pod_cidrs = plan.pod_cidrs or cluster.pod_cidrs
     if "nodes" in cluster.reader.forbidden:
@@ -124,24 +123,53 @@ def _choose_pod_cidrs(cluster: Cluster, plan: Plan) -> None:
 def _choose_enforcer(cluster: Cluster, plan: Plan) -> None:
     """Enables the enforcer for a new pod network, and keeps the effect of policies in an existing one."""
     if cluster.pod_network == "weaveipam":
-        if cluster.declared_enforcer or cluster.has_built_in_enforcer:
+        if cluster.has_our_enforcer or cluster.other_enforcer:
             return
-        is_enabled = False
+        is_enabled = cluster.has_bundled_kube_router or cluster.has_built_in_enforcer
+        if is_enabled:
+            _replace_kube_router(cluster, plan)
     elif "pod-network" in plan.features and plan.has_command:
-        is_enabled = not cluster.has_built_in_enforcer and not (cluster.pod_network and cluster.policy_count)
-        uses_ipvs = cluster.proxy is not None and cluster.proxy.mode == "ipvs"
-        if is_enabled and uses_ipvs and join_cidrs(cluster.service_cidrs) not in {"", ASSUMED_SERVICE_CIDR}:
-            first = {cidr.version: cidr for cidr in reversed(cluster.service_cidrs)}
-            plan.values["networkPolicy.extraArgs"] = [
-                f"--service-cluster-ip-range={it}" for it in first.values()
-            ]
+        is_enabled = cluster.has_built_in_enforcer or not (cluster.pod_network and cluster.policies)
     else:
         return
     plan.values["networkPolicy.enabled"] = is_enabled
-    if not (is_enabled or cluster.has_built_in_enforcer) and cluster.policy_count:
+    if not is_enabled and cluster.policies:
         plan.notes.append(
             "The cluster's NetworkPolicies may never have been in force, so these values do not enforce "
             "them. Review them, and then set networkPolicy.enabled to true."
+        )
+
+
+def _replace_kube_router(cluster: Cluster, plan: Plan) -> None:
+    """Explains the upgrade in which our enforcer takes over from kube-router."""
+    _name_two_way_policies(cluster, plan)
+    if all(cluster.release):
+        return
+    if cluster.has_bundled_kube_router:
+        plan.notes.append(
+            "weaveipam now enforces NetworkPolicies itself, but needs kube-router until the rollout is "
+            "complete. If your tool prunes objects, disable pruning for this upgrade."
+        )
+    else:
+        plan.notes.append(
+            "weaveipam now enforces NetworkPolicies on K3s too. With Kustomize, apply "
+            "deploy/pod-network/k3s, or add the component network-policy to your preset."
+        )
+
+
+def _name_two_way_policies(cluster: Cluster, plan: Plan) -> None:
+    """Lists the policies under which kube-router has allowed more than they specify."""
+    names = [
+        qualified_name(policy)
+        for policy in cluster.policies
+        if {"Ingress", "Egress"} <= set(policy["spec"]["policyTypes"])
+    ]
+    if names:
+        plan.notes.append(
+            "These NetworkPolicies have both directions. Between the pods that such a policy selects, "
+            "kube-router allows a connection if either direction does, whereas weaveipam requires both, as "
+            "Kubernetes specifies. Review them, because traffic that works today can stop: "
+            f"{', '.join(names)}."
         )
 
 

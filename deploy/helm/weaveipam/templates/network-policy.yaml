@@ -4,7 +4,7 @@
 {{- include "weaveipam.render" (dict "root" . "on" $on "files" (list "presets/network-policy/rbac.yaml")) }}
 
 {{- /*
-Helm would delete the kube-router of 0.13.0 immediately, whereas the daemons that replace it roll out node by
+Helm would delete the kube-router of 0.13 immediately, whereas the daemons that replace it roll out node by
 node. So its objects stay in the release, unchanged, until the operator deletes the DaemonSet.
 */}}
 {{- $name := "weaveipam-network-policy" }}
@@ -20,7 +20,8 @@ node. So its objects stay in the release, unchanged, until the operator deletes 
       {{- $object := pick $live "apiVersion" "kind" "rules" "roleRef" "subjects" "spec" }}
       {{- $_ := set $object "metadata" (pick $live.metadata "name" "namespace" "labels") }}
       {{- /* Otherwise Flux would recreate what the operator has deleted. */}}
-      {{- $_ := set $object.metadata "annotations" (dict "helm.toolkit.fluxcd.io/driftDetection" "disabled") }}
+      {{- $annotations := dict "helm.toolkit.fluxcd.io/driftDetection" "disabled" }}
+      {{- $_ := set $object.metadata "annotations" $annotations }}
       {{- print "\n---\n" (toYaml $object) "\n" }}
     {{- end }}
   {{- end }}

@@ -17,7 +17,6 @@ from pathlib import Path
 from typing import Any, cast
 
 import pytest
-import yaml
 
 from ring.ring import Peer
 from simulations.testbeds.installation import MANIFESTS, NAMESPACE, apply, install, slice_of
@@ -26,7 +25,6 @@ from support.patience import PATIENCE_S
 from support.pod_states import CRASHING, CREATING, IMAGE, LONG_AGO, NO_IMAGE, RUNNING, set_node, set_pod
 from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.client.documents import OUTAGE_S
-from weaveipam.config.cluster_facts import ENFORCER
 from weaveipam.config.config import load
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.pools.config_state import ConfigState
@@ -37,7 +35,7 @@ from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.status import MemberView
 from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.daemon.keyring import COPY_NAME, KeyringFile, new_key
-from weaveipam.daemon.kubernetes.check import controller, enforcement, nodes, sandboxes, scale_down, services
+from weaveipam.daemon.kubernetes.check import controller, nodes, sandboxes, scale_down, services
 from weaveipam.daemon.kubernetes.check.checker import Checker
 from weaveipam.daemon.kubernetes.check.cluster_scan import UNCHECKED, Members, scan_cluster
 from weaveipam.daemon.kubernetes.check.controller import NAME, ControllerState, leads_elsewhere
@@ -442,22 +440,6 @@ async def test_a_scale_down_has_a_grace_period(site: Site, count: int) -> None:
 
     read = partial(scale_down.read_departing, site.daemon, members)
     await async_wait_until(read, accept=lambda names: names == {*deleted, "tainted"})
-
-
-async def test_a_rollout_of_the_enforcer_is_no_problem(site: Site) -> None:
-    """A new kube-router pod that is starting causes no finding, but one that crashes does."""
-    preset = MANIFESTS.parent / "presets/network-policy"
-    daemons = await site.daemon_set()
-    enforcer = {"metadata": {"name": ENFORCER}, "spec": daemons["spec"]}
-    await site.admin.create(DAEMON_SETS, enforcer, NAMESPACE)
-    daemons["metadata"] = yaml.safe_load((preset / "enforced-by.yaml").read_text())["metadata"]
-    daemons["status"]["numberReady"] = 1
-
-    read_findings = partial(enforcement.policy_findings, site.daemon, daemons)
-    await set_pod(site.admin, ENFORCER, "a", CREATING)
-    await async_wait_until(read_findings, accept=lambda found: len(found) == 0)
-    await set_pod(site.admin, ENFORCER, "a", CRASHING)
-    await async_wait_until(read_findings, accept=lambda found: len(found) == 1)
 
 
 async def test_an_invalid_token_needs_a_restart(site: Site) -> None:

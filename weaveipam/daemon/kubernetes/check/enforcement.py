@@ -1,9 +1,7 @@
 """
-Finds NetworkPolicies that are not enforced.
+Finds NetworkPolicies that are not enforced, and a kube-router that our enforcer has made redundant.
 
-weaveipam does not enforce policies itself. It relies on a separate *enforcer*, which is kube-router if it was
-installed with weaveipam's manifests. During a migration from another pod network, that kube-router must run
-only on the *switched* nodes, which are those that already use weaveipam.
+That kube-router is either the DaemonSet that 0.13.0 installed, or part of K3s.
 
 The functions in this module propagate the errors of the API client.
 """
@@ -11,60 +9,89 @@ The functions in this module propagate the errors of the API client.
 from __future__ import annotations
 
 from weaveipam.client.cluster_problems import ClusterProblem
-from weaveipam.config.cluster_facts import ENFORCER
+from weaveipam.config.cluster_facts import KUBE_ROUTER
+from weaveipam.core.protocol.findings import Reference
 from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
-from weaveipam.daemon.kubernetes.check.pods import read_pods
 from weaveipam.kube import policies
 from weaveipam.kube.client import DAEMON_SETS, NODES, Client, Object
+from weaveipam.kube.migration import is_migrating
 from weaveipam.kube.objects import only_identity
 
 POLICIES = "policies-not-enforced"
+REDUNDANT = "kube-router-redundant"
+_NOT_ENFORCING = (Reference("policy-rules-missing"), Reference("policies-stale"))
+"""The findings of a node that may still need kube-router. They hide the advice to remove it."""
 _FLANNEL, _CALICO = "flannel.alpha.coreos.com/", "projectcalico.org/"
 """The prefixes of the Node annotations of Flannel and Calico. Canal sets both."""
 
 
 async def policy_findings(client: Client, daemons: Object | None) -> list[ClusterProblem]:
-    """Returns at most one finding, which covers all NetworkPolicies that are not enforced."""
-    namespace = client.access.namespace
-    enforcement = policies.enforcement_of(daemons) if daemons else policies.Enforcement()
-    if enforcement.is_ours:
-        return await _enforcer_findings(client, enforcement)
-    if not enforcement.is_missing:
+    """Returns at most one finding about the enforcement of policies. `daemons` is weaveipam's DaemonSet."""
+    if daemons is None or policies.declares_other_enforcer(daemons):
         return []
+    migrating = is_migrating(daemons["spec"]["template"]["spec"])
+    if not await policies.is_enforcer_enabled(client):
+        return await _unenforced_findings(client, migrating=migrating)
+    if not _is_rolled_out(daemons):
+        return []
+    return await _redundancy_findings(client, migrating=migrating)
+
+
+async def _unenforced_findings(client: Client, *, migrating: bool) -> list[ClusterProblem]:
+    """Returns a finding if the cluster has policies, although our enforcer is disabled."""
     policy_count = len((await client.listing(policies.POLICIES, keep=only_identity)).items)
-    if not policy_count or await _is_enforced_by_k3s(client):
+    if not policy_count:
         return []
+    if await _has_kube_router(client) or await _is_enforced_by_k3s(client):
+        cause = (
+            "Only kube-router enforces NetworkPolicies, and it allows some traffic that they deny, such as "
+            "that of new pods, and of an IP family in which the node has no address."
+        )
+        cure = policies.advice(client.access.namespace, migrating=False)
+        return [ClusterProblem(POLICIES, cause).with_advice(f"{cure}.")]
     # Flannel never enforced the policies, and it is safe to enable them only after the migration.
-    if enforcement.is_migrating and await _is_old_network_flannel(client):
+    if migrating and await _is_old_network_flannel(client):
         return []
     what = "1 NetworkPolicy has" if policy_count == 1 else f"{policy_count} NetworkPolicy objects have"
-    where = " on switched nodes" if enforcement.is_migrating else ""
-    cure = policies.advice(namespace, migrating=enforcement.is_migrating)
+    where = " on switched nodes" if migrating else ""
+    cure = policies.advice(client.access.namespace, migrating=migrating)
     cause = f"{what} no effect{where}, because no enforcer is enabled."
     return [ClusterProblem(POLICIES, cause).with_advice(f"{cure}.")]
 
 
-async def _enforcer_findings(client: Client, enforcement: policies.Enforcement) -> list[ClusterProblem]:
-    """Returns a finding if our enforcer, kube-router, is not ready everywhere or runs on the wrong nodes."""
-    namespace = client.access.namespace
-    enforcer = await get_or_none(client, DAEMON_SETS, ENFORCER, namespace)
-    unprotected = enforcement.ready_daemons
-    if enforcer is not None:
-        if policies.is_limited_to_switched_nodes(enforcer) and enforcement.is_migrating:
-            unprotected = enforcer["status"]["desiredNumberScheduled"]
-        elif enforcement.is_migrating:
-            cure = "Upgrade the chart. With Kustomize, list the component migration after network-policy."
-            cause = "kube-router also runs on unswitched nodes, where it bypasses the old network's policies."
-            return [ClusterProblem(POLICIES, cause).with_advice(cure)]
-        unprotected -= enforcer["status"]["numberReady"]
-        if unprotected > 0:  # expected during a rollout, and on a new node
-            unprotected -= sum(pod.is_in_replacement for pod in await read_pods(client, ENFORCER))
-    if unprotected <= 0:
+async def _redundancy_findings(client: Client, *, migrating: bool) -> list[ClusterProblem]:
+    """Returns a finding with the step that removes kube-router, if it still runs beside our enforcer."""
+    if await _has_kube_router(client):
+        whose = "the kube-router of 0.13.0"
+        cure = (
+            f"Run `kubectl -n {client.access.namespace} delete --ignore-not-found "
+            f"daemonset,serviceaccount,clusterrole,clusterrolebinding {KUBE_ROUTER}`."
+        )
+    elif not migrating and await _is_enforced_by_k3s(client):  # in a migration, it protects Flannel's pods
+        whose = "the kube-router in K3s"
+        cure = (
+            "Set `disable-network-policy: true` in the configuration of each K3s server, and restart K3s on "
+            "the servers and then on the agents."
+        )
+    else:
         return []
-    pods = f"-l app.kubernetes.io/name={ENFORCER}"
-    cure = f"See `kubectl -n {namespace} describe pod {pods}` and `kubectl -n {namespace} logs {pods}`."
-    cause = f"kube-router is not ready on {unprotected} of the nodes, so pods there can be unprotected."
-    return [ClusterProblem(POLICIES, cause).with_advice(cure)]
+    cause = f"weaveipam enforces NetworkPolicies on all nodes, so {whose} only slows traffic down."
+    finding = ClusterProblem(REDUNDANT, cause, causes=_NOT_ENFORCING)
+    return [finding.with_advice(f"{cure} Each node then deletes kube-router's rules.")]
+
+
+def _is_rolled_out(daemons: Object) -> bool:
+    """Returns whether every node runs a ready pod of the DaemonSet's current template."""
+    status = daemons["status"]
+    if status.get("observedGeneration") != daemons["metadata"]["generation"]:
+        return False
+    return bool(
+        status["desiredNumberScheduled"] == status.get("updatedNumberScheduled") == status["numberReady"]
+    )
+
+
+async def _has_kube_router(client: Client) -> bool:
+    return await get_or_none(client, DAEMON_SETS, KUBE_ROUTER, client.access.namespace) is not None
 
 
 async def _is_enforced_by_k3s(client: Client) -> bool:

@@ -94,6 +94,11 @@ rules:
     resources: [validatingwebhookconfigurations]
     resourceNames: [weaveipam-webhook]
     verbs: [list, watch]
+  # To see whether the daemons enforce NetworkPolicies.
+  - apiGroups: [rbac.authorization.k8s.io]
+    resources: [clusterrolebindings]
+    resourceNames: [weaveipam-enforce]
+    verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

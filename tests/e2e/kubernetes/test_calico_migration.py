@@ -22,7 +22,6 @@ from support.kubernetes_page import (
     user_of_new_cluster,
 )
 from support.live_migration import OLD, assert_traffic
-from support.product_images import KUBE_ROUTER, kube_router_binaries, load_image
 
 pytestmark = [
     needs_helm,
@@ -39,12 +38,9 @@ LOOSEN, CORDON, EXPORT, IMPORT, CLEAN, UNCORDON = sections(GUIDE)["Import the po
 
 def test_traffic_and_policies_survive_live_migration(tmp_path: Path) -> None:
     """Allowed traffic passes and a denied port stays closed at every step, including a node's rollback."""
-    old, kube_router = Calico(), kube_router_binaries()
+    old = Calico()
     with user_of_new_cluster("calico", 2, tmp_path) as user:
-        load_image(user, KUBE_ROUTER, kube_router)
         live_migration.prepare(user, old)
-        (move_marks,) = live_migration.STEPS["Plan NetworkPolicy enforcement"]
-        user.run(move_marks)
         live_migration.add_temporary_rule(user)
         live_migration.migrate(user, old, enforced=True)
         live_migration.remove_temporary_rule(user)

@@ -7,7 +7,6 @@ import json
 import operator
 import socket
 import subprocess
-import sys
 from collections.abc import Iterator
 from functools import partial
 from itertools import cycle
@@ -37,8 +36,8 @@ from support.kubernetes_page import (
     user_of_new_cluster,
 )
 from support.load_balancer import holders
-from support.product_images import SHIPPED_KUBE_ROUTER, kube_router_binaries, load_image
-from support.releases import PREVIOUS, check_out
+from support.product_images import KUBE_ROUTER, kube_router_binaries, load_image, load_release
+from support.releases import PREVIOUS
 from weaveipam import __version__
 
 pytestmark = [
@@ -108,12 +107,6 @@ spec:
   podSelector: {matchLabels: {server: guarded}}
   ingress: [{from: [{podSelector: {matchLabels: {app: sticky}}}]}]
 """
-_SAVE_IMAGE = """
-import pathlib, sys
-from simulations.testbeds.kubernetes.image import Image
-Image().save(pathlib.Path(sys.argv[1]))
-"""
-"""Builds the image of the previous release, in its checkout."""
 
 
 @pytest.fixture
@@ -127,9 +120,9 @@ def user(tmp_path: Path) -> Iterator[User]:
 def user_with_dns(tmp_path: Path, has_enforcer: bool) -> Iterator[User]:
     """A user of three nodes whose pods expect a name server. The nodes may have kube-router's image."""
     binaries = kube_router_binaries() if has_enforcer else []
-    with user_of_new_cluster("helm", 3, tmp_path, variant=Variant(has_dns=True), with_enforcer=True) as user:
+    with user_of_new_cluster("helm", 3, tmp_path, variant=Variant(has_dns=True)) as user:
         if has_enforcer:
-            load_image(user, SHIPPED_KUBE_ROUTER, binaries)
+            load_image(user, KUBE_ROUTER, binaries)
         yield user
 
 
@@ -233,6 +226,7 @@ def sync(user: User, values: dict[str, Any]) -> None:
     required = {
         "image": {"repository": "registry.example.org/weaveipam"},
         "podNetwork": {"enabled": True, **values.get("podNetwork", {})},
+        "networkPolicy": {"enabled": True},
     }
     (user.checkout / "values.yaml").write_text(yaml.safe_dump(values | required))
     user.run(render)
@@ -311,18 +305,6 @@ def test_what_is_in_git_is_what_runs(user: User) -> None:
     user.repeat(f"{WEAVEIPAM} check --all")
 
 
-def load_previous_release(user: User) -> None:
-    """Checks out the previous release as `previous`, and loads its image under the default name."""
-    previous = check_out(PREVIOUS, user.checkout / "previous")
-    # Until the next release raises the version, both images would have the same name.
-    files = f"grep -rlF {__version__} deploy weaveipam/__init__.py"
-    user.run(f"cd previous; {files} | xargs -r sed -i s/{__version__}/0.12.99/g")
-    archive = user.checkout / "previous.tar"
-    subprocess.run([sys.executable, "-c", _SAVE_IMAGE, archive], cwd=previous, check=True)
-    for node in user.nodes:
-        node.import_images(archive)
-
-
 def count_upgraded(user: User) -> int:
     """The number of daemons that run these sources. Fails unless every node has a running daemon."""
     pods = user.run("kubectl -n kube-system get pod -l app.kubernetes.io/name=weaveipam -o name").split()
@@ -360,7 +342,7 @@ def new_pods_are_reachable(user: User) -> None:
 def test_the_previous_release_is_upgraded_and_rolled_back(user: User) -> None:
     """An upgrade and a rollback lose no ping and no address, and pods start while releases are mixed."""
     upgrade, rollback = sections()["Upgrade"]
-    load_previous_release(user)
+    load_release(user, PREVIOUS)
     user.run(f"cd previous; helm install weaveipam deploy/helm/weaveipam -n kube-system; {ROLLOUT}")
     pods_reach_each_other(user, "10.3")
     create_objects(user)
@@ -368,7 +350,8 @@ def test_the_previous_release_is_upgraded_and_rolled_back(user: User) -> None:
     before = belongings(user), key(user)
 
     with pinging(user):
-        user.run(f"{upgrade.splitlines()[0]} --set image.repository=registry.example.org/weaveipam")
+        values = "image.repository=registry.example.org/weaveipam,networkPolicy.enabled=true"
+        user.run(f"{upgrade.splitlines()[0]} --set {values}")
         pause_rollout(user)
         new_pods_are_reachable(user)
 
@@ -403,7 +386,7 @@ def drain_and_uncordon(user: User, node: Node) -> None:
 
 def install_previous_with_pools(user: User, *, has_enforcer: bool) -> None:
     """Installs the previous release with Services, and creates all pools and the reservation."""
-    load_previous_release(user)
+    load_release(user, PREVIOUS)
     install = "helm install weaveipam deploy/helm/weaveipam -n kube-system --set services.enabled=true"
     if has_enforcer:
         install += ",networkPolicy.enabled=true"
@@ -504,10 +487,10 @@ def fail_over_cluster_dns(user: User) -> None:
 
 
 def check_pool_rules(user: User) -> None:
-    """All pools are ready. The only problems are the Service `waiting`, and a policy without an enforcer."""
+    """All pools are ready. The only problems are the Service `waiting`, and the choice of an enforcer."""
     user.run("kubectl wait --for=condition=Ready weavepools --all --timeout=4m")
     kinds = f"{WEAVEIPAM} check --all -o jsonpath='{{[*].kind}}' | tr ' ' '\\n' | sort -u"
-    user.repeat(f'test "$({kinds} | grep -v policies-not-enforced)" = service-pending')
+    user.repeat(f'test "$({kinds} | grep -v -e policies-not-enforced -e kube-router)" = service-pending')
     assert "<pending>" in user.run("kubectl get service waiting")
 
 
@@ -588,7 +571,10 @@ def test_a_connection_outlasts_an_upgrade_and_a_rollback(user_with_dns: User, ha
             check_connections()
         edit_pools(user)
         check_connections()
-    user.run("kubectl delete networkpolicy guarded")
+    user.run(
+        "kubectl delete networkpolicy guarded\n"
+        "kubectl -n kube-system delete daemonset weaveipam-network-policy --ignore-not-found"
+    )
     user.repeat(f"{WEAVEIPAM} check --all")
     assert [] == checks.wait_healthy(user.cluster, WORKLOAD_PODS)
     assert [] == checks.wait_no_leaks(user.cluster)
@@ -596,7 +582,7 @@ def test_a_connection_outlasts_an_upgrade_and_a_rollback(user_with_dns: User, ha
 
 def test_the_previous_release_is_adopted(user: User) -> None:
     """Helm adopts and upgrades the previous release with no ping lost, and the key can then be rotated."""
-    load_previous_release(user)
+    load_release(user, PREVIOUS)
     user.run("sed -i s/10.32.0.0.13/10.244.0.0\\\\/16/ previous/deploy/presets/own/config.toml")
     user.run(f"kubectl apply -k previous/deploy/presets/own; {ROLLOUT}")
     pods_reach_each_other(user, "10.244.")
@@ -605,7 +591,8 @@ def test_the_previous_release_is_adopted(user: User) -> None:
     before = belongings(user)
 
     with pinging(user):
-        user.run(sections()["From kubectl to Helm"][0])
+        adopt = sections()["From kubectl to Helm"][0]
+        user.run(adopt.replace(" --set ", " --set networkPolicy.enabled=true --set ", 1))
         assert 3 == count_upgraded(user)
         assert before == belongings(user)
         new_pod_starts(user, "node-2")

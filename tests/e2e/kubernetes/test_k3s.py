@@ -119,8 +119,8 @@ def test_servicelb_is_replaced_on_three_servers(tmp_path: Path) -> None:
         wait_until(lambda: external_ips(user) == node_ips, timeout_s=PATIENCE_S)
 
 
-def test_k3s_enforces_policies_on_our_pod_network(tmp_path: Path) -> None:
-    """Neither `preflight` nor `check` objects to K3s's policy controller, which denies another node."""
+def test_a_new_pod_network_enforces_policies(tmp_path: Path) -> None:
+    """With the guide's settings, our enforcer denies another node, and `check` finds nothing."""
     with user_of_k3s(tmp_path, 2, settings=WITHOUT_FLANNEL) as user:
         user.run("kubectl weaveipam preflight pod-network")
         user.run(*STEPS["Use weaveipam as the pod network"])

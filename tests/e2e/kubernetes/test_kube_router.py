@@ -1,106 +1,119 @@
-"""The real kube-router, installed by the chart, is ready only when it enforces NetworkPolicies."""
+"""An upgrade from 0.13.0 replaces the real kube-router without a gap, and a rollback brings it back."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
 
-from simulations.testbeds.kubernetes.image import NAME
-from simulations.testbeds.kubernetes.layout import Variant
-from support.chart import ROOT, needs_helm
-from support.kubernetes_page import PODS, WEAVEIPAM, User, cluster_is_closed, sections, user_of_new_cluster
-from support.product_images import KUBE_ROUTER, SHIPPED_KUBE_ROUTER, kube_router_binaries, load_image
+from simulations.testbeds.background import repeating
+from simulations.testbeds.kubernetes import observe, probes, workload
+from simulations.testbeds.kubernetes.node import Node
+from simulations.testbeds.waiting import wait_until
+from support.chart import needs_helm
+from support.kubernetes_page import PATIENCE_S, WEAVEIPAM, User, sections, shell, user_of_new_cluster
+from support.product_images import KUBE_ROUTER, kube_router_binaries, load_image, load_release
+from support.releases import RELEASE_0_13
 
 pytestmark = [
     needs_helm,
     pytest.mark.cluster,
     pytest.mark.root,
     pytest.mark.nightly,
-    pytest.mark.timeout(1200),
+    pytest.mark.timeout(1800),
     pytest.mark.usefixtures("kubernetes_machine"),
 ]
 
-WITHOUT_IPSET = f"{KUBE_ROUTER}-without-ipset"
-WEB_SERVERS = PODS.replace('[sleep, "9999"]', "[httpd, -f]")
-IPV6_POOL = """
-apiVersion: weaveipam.io/v1
-kind: WeavePool
-metadata: {name: ipv6}
-spec: {ranges: ["fd00:32::/64"]}
-"""
-DENY_INGRESS = """
+ALLOWED, DENIED = 80, 81
+POLICY = f"""
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
-metadata: {name: deny-ingress}
-spec: {podSelector: {}}
+metadata: {{name: shop}}
+spec:
+  podSelector: {{matchLabels: {{app: shop}}}}
+  ingress: [{{from: [{{podSelector: {{matchLabels: {{app: shop}}}}}}], ports: [{{port: {ALLOWED}}}]}}]
+  egress: [{{}}]
 """
+"""kube-router lets this policy's egress rule open all ports between the policy's own pods."""
+KUBE_ROUTER_PODS = "kubectl -n kube-system get pod -l app.kubernetes.io/name=weaveipam-network-policy -o name"
+RULES = "iptables-save; ip6tables-save; ipset list -name; nft list tables"
 
 
 @pytest.fixture
 def user(tmp_path: Path) -> Iterator[User]:
-    """A user of two nodes, which have a working image of kube-router and one in which `ipset` fails."""
-    *binaries, ipset = kube_router_binaries()
-    failing = tmp_path / "ipset"
-    failing.write_text("#!/bin/sh\necho 'Cannot open session to kernel.' >&2; exit 1\n")
-    with user_of_new_cluster("kube-router", 2, tmp_path, NAME) as user:
-        load_image(user, KUBE_ROUTER, [*binaries, ipset])
-        load_image(user, WITHOUT_IPSET, [*binaries, failing])
+    """A user of two nodes that run 0.13.0 with kube-router, and with the values that configure it."""
+    binaries = kube_router_binaries()
+    with user_of_new_cluster("kube-router", 2, tmp_path) as user:
+        load_image(user, KUBE_ROUTER, binaries)
+        load_release(user, RELEASE_0_13)
+        user.run(
+            "cd previous; helm install weaveipam deploy/helm/weaveipam -n kube-system --wait --timeout=8m "
+            "--set 'networkPolicy.extraArgs={--v=1},resources.kube-router.requests.cpu=10m'"
+        )
         yield user
 
 
-def test_check_reports_an_enforcer_that_cannot_install_its_rules(user: User) -> None:
-    """`check` reports kube-router while it cannot use ipsets, and once it is ready the policy is in force."""
-    values = f"networkPolicy.enabled=true,networkPolicy.image={WITHOUT_IPSET}"
-    user.run(f"helm install weaveipam deploy/helm/weaveipam -n kube-system --set {values}")
-    user.apply(f"{WEB_SERVERS}---{DENY_INGRESS}")
-    pod = "$(kubectl get pod -l app=pods --field-selector spec.nodeName=node-1 -o name)"
-    connect = f"kubectl exec {pod} -- nc -w 3 {user.pods()['node-2']} 80 -e true"
-    user.repeat("kubectl -n kube-system logs daemonset/weaveipam-network-policy | grep 'Aborting sync'")
-    user.repeat(connect)
-    user.repeat(f"{WEAVEIPAM} check | grep 'kube-router is not ready on 2 of the nodes'")
+def start_pod(user: User, name: str, app: str, node: Node) -> tuple[str, Path]:
+    """Starts a pod that serves both ports, and returns its address and its network namespace."""
+    pod = workload.idle_pod(name, node.name)
+    pod["metadata"]["labels"] = {"app": app}
+    script = f"echo hello > index.html; httpd -p {DENIED}; exec httpd -f -p {ALLOWED}"
+    pod["spec"]["containers"][0]["command"] = ["sh", "-c", script]
+    workload.apply(user.cluster, [pod])
+    user.run(f"kubectl wait --for=condition=Ready pod/{name} --timeout=4m")
+    (started,) = (it for it in observe.pods(user.cluster) if it.name == f"default/{name}")
+    return started.address, observe.network_namespace(node, started)
 
-    (enable,) = sections(ROOT / "docs" / "security.md")["NetworkPolicy"]
-    user.run(enable.replace(" --set ", f" --set networkPolicy.image={KUBE_ROUTER} --set "))
-    user.run(connect, fails=True)
+
+def count_nodes_with(user: User, pattern: str) -> int:
+    """The number of nodes whose chains, rules, ipsets or tables match a pattern."""
+    return sum(bool(re.search(pattern, shell(node, RULES))) for node in user.nodes)
+
+
+def test_kube_router_is_replaced_without_a_gap_and_returns_with_a_rollback(user: User) -> None:
+    """A denied connection never passes and an allowed one always does, and no enforcer leaves a rule."""
+    first, second = user.nodes
+    upgrade, rollback = sections()["Upgrade"]
+    count_theirs = partial(count_nodes_with, user, "KUBE-(ROUTER|POD-FW|NWPLCY|SRC|DST)|kube-router")
+    count_ours = partial(count_nodes_with, user, "weaveipam-policy")
+    server, _ = start_pod(user, "server", "shop", second)
+    _, client = start_pod(user, "client", "shop", first)
+    _, stranger = start_pod(user, "stranger", "other", first)
+
+    def connects(namespace: Path, port: int, timeout_s: float) -> bool:
+        return probes.fetch(namespace, server, port, timeout_s) is None
+
+    def assert_enforced() -> None:
+        assert not connects(stranger, ALLOWED, 0.1)
+        assert connects(client, ALLOWED, 10)
+
+    wait_until(lambda: connects(stranger, ALLOWED, 3))
+    user.apply(POLICY)
+    wait_until(lambda: not connects(stranger, ALLOWED, 3))
+    wait_until(lambda: connects(client, DENIED, 3))
+    pods = user.run(KUBE_ROUTER_PODS)
+
+    with repeating(assert_enforced, pause_s=0.01):
+        user.run(upgrade.replace("\n", " --set image.repository=registry.example.org/weaveipam\n", 1))
+        user.repeat(f"{WEAVEIPAM} check --all | grep kube-router-redundant")
+        assert not connects(client, DENIED, 3)
+        assert (pods, 2, 2) == (user.run(KUBE_ROUTER_PODS), count_theirs(), count_ours())
+
+        (finding,) = observe.ask(first, "/v1/check")
+        user.run(finding["detail"].split("`")[1])
+        wait_until(count_theirs, accept=lambda count: count == 0, timeout_s=60, pause_s=1)
+        _, new_client = start_pod(user, "new", "shop", first)
+        wait_until(lambda: connects(new_client, ALLOWED, 3))
+        user.repeat(f"{WEAVEIPAM} check --all")
+
+        user.run(upgrade)
+        assert ("", 0, 2) == (user.run(KUBE_ROUTER_PODS), count_theirs(), count_ours())
+
+    user.run(rollback.replace(" -n ", " 1 -n ", 1))
+    wait_until(lambda: (count_theirs(), count_ours()) == (2, 0), timeout_s=PATIENCE_S, pause_s=1)
     user.repeat(f"{WEAVEIPAM} check --all")
-
-    user.run("kubectl delete networkpolicy deny-ingress")
-    user.repeat(connect)
-    cluster_is_closed(user)  # kube-router accepts all packets now, and must not open the gossip port
-
-
-@pytest.mark.parametrize("has_ipv6_nodes", [True, False], ids=["dual-stack-nodes", "ipv4-nodes"])
-def test_a_default_install_enforces_a_policy_in_both_families(tmp_path: Path, has_ipv6_nodes: bool) -> None:
-    """IPv6 from a WeavePool is filtered if the nodes have IPv6, and otherwise blocked for selected pods."""
-    binaries, variant = kube_router_binaries(), Variant(is_dual_stack=has_ipv6_nodes)
-    with user_of_new_cluster("families", 2, tmp_path, NAME, variant, with_enforcer=True) as user:
-        load_image(user, SHIPPED_KUBE_ROUTER, binaries)
-        user.run("helm install weaveipam deploy/helm/weaveipam -n kube-system --wait --timeout=8m")
-        user.apply(IPV6_POOL)
-        user.run("kubectl wait --for=condition=Ready weavepool/ipv6 --timeout=2m")
-        user.run('kubectl annotate namespace default cni.projectcalico.org/ipFamilies=\'["IPv4", "IPv6"]\'')
-        user.apply(WEB_SERVERS)
-        user.pods()
-        client, server = (
-            f"$(kubectl get pod -l app=pods --field-selector spec.nodeName=node-{n} -o name)" for n in "12"
-        )
-        ipv4, ipv6 = (
-            f"kubectl exec {client} -- nc -w 2 {address} 80 -e true"
-            for address in user.run(f"kubectl get {server} -o jsonpath={{.status.podIPs[*].ip}}").split()
-        )
-        user.repeat(f"{ipv4} && {ipv6}")
-
-        user.apply(DENY_INGRESS)
-        user.repeat(f"! {ipv4} && ! {ipv6}")
-        user.apply(DENY_INGRESS.replace("{podSelector: {}}", "{podSelector: {}, ingress: [{}]}"))
-        user.repeat(ipv4)
-        if has_ipv6_nodes:
-            user.repeat(ipv6)
-        else:
-            user.run(ipv6, fails=True)
-            user.repeat(f"{WEAVEIPAM} check --all | grep policy-family-blocked")
-
-        user.run("kubectl delete networkpolicy deny-ingress")
-        user.repeat(f"{ipv4} && {ipv6} && {WEAVEIPAM} check --all")
+    assert_enforced()
+    assert connects(client, DENIED, 10)

@@ -9,20 +9,19 @@ import pytest
 
 from simulations.testbeds.kubernetes import disruption_check, observe
 from simulations.testbeds.waiting import wait_until
-from support.chart import needs_helm
+from support.chart import ROOT, needs_helm
 from support.flannel import Flannel, ImitatedFlannel
-from support.kubernetes_page import WEAVEIPAM, User, shell, user_of_new_cluster
+from support.kubernetes_page import WEAVEIPAM, User, sections, shell, user_of_new_cluster
 from support.live_migration import (
     add_temporary_rule,
     assert_only_selected_clients,
     finding_kinds,
-    follow,
     migrate,
     prepare,
     reboot,
     remove_temporary_rule,
 )
-from support.product_images import KUBE_ROUTER, flannel_binaries, kube_router_binaries, load_image
+from support.product_images import flannel_binaries
 
 pytestmark = [
     needs_helm,
@@ -42,9 +41,8 @@ def user(tmp_path: Path) -> Iterator[User]:
 
 @pytest.fixture
 def products() -> None:
-    """Skips the test before its cluster starts, if a binary for Flannel or kube-router is missing."""
+    """Skips the test before its cluster starts, if a binary for Flannel is missing."""
     flannel_binaries()
-    kube_router_binaries()
 
 
 @pytest.mark.slow
@@ -61,27 +59,24 @@ def test_old_and_new_pods_reach_each_other_at_every_step(user: User) -> None:
 @pytest.mark.nightly
 @pytest.mark.usefixtures("products")
 def test_policy_is_enforced_after_migration_from_flannel(user: User) -> None:
-    """After a migration from the real Flannel, kube-router enforces the policy, also after a reboot."""
+    """After a migration from the real Flannel, the policy is enforced on request, also after a reboot."""
     old, (first, second) = Flannel(), user.nodes
-    load_image(user, KUBE_ROUTER, kube_router_binaries())
     prepare(user, old)
     migrate(user, old, enforced=False)
     wait_until(lambda: finding_kinds(first) == ["policies-not-enforced"])
     with disruption_check.pinging(user.cluster, observe.pods(user.cluster), print):
-        follow(user, "NetworkPolicy", first)
+        user.run(sections(ROOT / "docs" / "network-policy.md")["Enable or disable enforcement"][0])
         assert_only_selected_clients(user)
-    reboot(user, second, old, enforced=True)
+    reboot(user, second, old)
     assert "flannel" not in shell(second, "ip link; iptables-save")
     assert_only_selected_clients(user)
     user.repeat(f"{WEAVEIPAM} check --all")
 
 
 @pytest.mark.nightly
-@pytest.mark.usefixtures("products")
 def test_policy_is_enforced_on_switched_nodes_during_migration(user: User) -> None:
-    """With the guide's steps for Canal, kube-router protects switched pods and cuts no allowed traffic."""
-    old = Flannel()
-    load_image(user, KUBE_ROUTER, kube_router_binaries())
+    """With the guide's steps for Canal, switched pods are protected, and no allowed traffic is cut."""
+    old = ImitatedFlannel()
     prepare(user, old)
     add_temporary_rule(user)
     migrate(user, old, enforced=True)

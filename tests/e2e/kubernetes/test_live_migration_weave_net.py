@@ -11,7 +11,6 @@ from simulations.testbeds.kubernetes.layout import Variant
 from support import live_migration
 from support.chart import needs_helm
 from support.kubernetes_page import WEAVEIPAM, User, shell, user_of_new_cluster
-from support.product_images import KUBE_ROUTER, kube_router_binaries, load_image
 from support.weave_net import WeaveNet, weave_net_binaries
 
 pytestmark = [
@@ -28,7 +27,6 @@ pytestmark = [
 def user(tmp_path: Path) -> Iterator[User]:
     """A user of two nodes with their own root directories. Skips the test first if a binary is missing."""
     weave_net_binaries()
-    kube_router_binaries()
     with user_of_new_cluster("weave-net", 2, tmp_path, variant=Variant(has_own_root=True)) as user:
         yield user
 
@@ -36,12 +34,11 @@ def user(tmp_path: Path) -> Iterator[User]:
 def test_traffic_and_policies_survive_migration_from_weave_net(user: User) -> None:
     """Allowed traffic passes and a denied port stays closed at every step, including a node's rollback."""
     old, (_, second) = WeaveNet(), user.nodes
-    load_image(user, KUBE_ROUTER, kube_router_binaries())
     live_migration.prepare(user, old)
     live_migration.add_temporary_rule(user)
     live_migration.migrate(user, old, enforced=True)
     live_migration.remove_temporary_rule(user)
-    live_migration.reboot(user, second, old, enforced=True)
+    live_migration.reboot(user, second, old)
     assert "WEAVE-" not in shell(second, "iptables-save")
     live_migration.assert_only_selected_clients(user)
     user.repeat(f"{WEAVEIPAM} check --all")

@@ -16,7 +16,6 @@ from simulations.testbeds.kubernetes.layout import Variant
 from support.chart import needs_helm
 from support.cluster_dns import needs_coredns, start_cluster_dns
 from support.kubernetes_page import WEAVEIPAM, User, user_of_new_cluster
-from support.product_images import SHIPPED_KUBE_ROUTER, kube_router_binaries, load_image
 from support.supplied import supplied
 from support.upstream import images, network
 from support.upstream.suite import DIRECTORY, Selection, run_suite
@@ -58,12 +57,11 @@ LAYER2 = {"services": {"enabled": True, "pools": [LAN]}}
 
 @contextmanager
 def new_cluster(directory: Path, proxy_mode: str = "iptables") -> Iterator[User]:
-    """Runs three nodes that have the images of the suite and of kube-router, but no pod network yet."""
-    binaries, kube_router = supplied(DIRECTORY), kube_router_binaries()
+    """Runs three nodes that have the suite's images, but no pod network yet."""
+    binaries = supplied(DIRECTORY)
     images.find_tools()
     variant = Variant(proxy_mode, is_dual_stack=True, has_dns=True, pod_cidrs=",".join(POD_CIDRS))
-    with user_of_new_cluster("upstream", 3, directory, NAME, variant, with_enforcer=True) as user:
-        load_image(user, SHIPPED_KUBE_ROUTER, kube_router)
+    with user_of_new_cluster("upstream", 3, directory, NAME, variant) as user:
         images.load_images(user, binaries)
         yield user
 
@@ -111,7 +109,7 @@ def test_with_layer2(selection: Selection, proxy_mode: str, tmp_path: Path) -> N
         check_suite(user, selection)
 
 
-def test_with_kube_router(tmp_path: Path) -> None:
+def test_network_policies(tmp_path: Path) -> None:
     """A default install enforces NetworkPolicies."""
     with new_cluster(tmp_path) as user:
         install(user, {})

@@ -186,18 +186,12 @@ def cluster_is_closed(user: User, beginning: str = DEFAULT) -> None:
 
 def nodes_are_clean(user: User) -> None:
     """The nodes have no files, routes and rules of weaveipam."""
-    look = "ls /etc/cni/net.d /opt/cni/bin /var/lib/weaveipam; ip route; iptables-save"
+    look = "ls /etc/cni/net.d /opt/cni/bin /var/lib/weaveipam; ip route; iptables-save; nft list tables"
     for node in user.nodes:
         left = user.run(f"node {node.number} sh -c '{look}'")
-        assert re.findall("weaveipam(?:-veth)?$|proto 87|WEAVEIPAM", left, re.MULTILINE) == []
-
-
-def _omit_enforcer(deploy: Path) -> None:
-    """Makes the chart's default and the kustomizations of the guides leave out the enforcer."""
-    values = deploy / "helm" / "weaveipam" / "values.yaml"
-    values.write_text(re.sub(r"(?s)(\nnetworkPolicy:.*?enabled:) null", r"\1 false", values.read_text()))
-    for path in (deploy / name / "kustomization.yaml" for name in ("pod-network", "presets/own")):
-        path.write_text(re.sub(r"  - \.\./(presets/)?network-policy\n", "", path.read_text()))
+        assert (
+            re.findall("weaveipam(?:-veth)?$|proto 87|WEAVEIPAM|weaveipam-policy", left, re.MULTILINE) == []
+        )
 
 
 @contextmanager
@@ -207,18 +201,9 @@ def user_of_new_cluster(
     checkout: Path,
     image: str = f"registry.example.org/weaveipam:{__version__}",
     variant: Variant | None = None,
-    *,
-    with_enforcer: bool = False,
 ) -> Iterator[User]:
-    """
-    Runs a cluster without a pod network, whose nodes have the image of these sources as `image`.
-
-    The nodes cannot pull kube-router. So the user's checkout installs no enforcer by default, unless
-    `with_enforcer` is set, in which case the test must load that image.
-    """
+    """Runs a cluster without a pod network, whose nodes have the image of these sources as `image`."""
     shutil.copytree(ROOT / "deploy", checkout / "deploy")
-    if not with_enforcer:
-        _omit_enforcer(checkout / "deploy")
     remove_leftovers()
     cluster = Cluster(f"{name}-{os.getpid()}")
     try:

@@ -7,7 +7,7 @@ import re
 import select
 import socket
 from abc import ABC, abstractmethod
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from functools import partial
 from ipaddress import ip_address, ip_network
 from itertools import permutations
@@ -21,13 +21,12 @@ from simulations.testbeds.kubernetes.node_namespaces import in_network
 from simulations.testbeds.waiting import TIMEOUT_S, wait_until
 from support.chart import ROOT
 from support.kubernetes_page import PATIENCE_S, PODS, User, sections, shell
-from support.product_images import KUBE_ROUTER
 
 OLD = "10.244."
 OLD_RANGE = f"{OLD}0.0/16"
 NEW = "10.245."
 GUIDE = ROOT / "docs" / "migration" / "live.md"
-STEPS = sections(GUIDE, ROOT / "docs" / "security.md")
+STEPS = sections(GUIDE)
 WEB_SERVERS = PODS.replace('[sleep, "9999"]', '[sh, -c, "echo hello > index.html; exec httpd -f"]')
 SOURCE_PORT, DENIED_PORT = 81, 82
 KUBEADM = f"""
@@ -101,8 +100,8 @@ def restart_proxy(user: User, node: Node) -> None:
     node.start_proxy(yaml.safe_load(config)["clusterCIDR"])
 
 
-def reboot(user: User, node: Node, old: OldNetwork, *, enforced: bool) -> None:
-    """Reboots a node, which has its routes when it is uncordoned, and kube-router's rules if `enforced`."""
+def reboot(user: User, node: Node, old: OldNetwork) -> None:
+    """Reboots a node, which has its routes when it is uncordoned."""
     before, keys = user.pods()[node.name], observe.pod_allocations(node).values()
     node.halt()
     node.boot()
@@ -111,7 +110,6 @@ def reboot(user: User, node: Node, old: OldNetwork, *, enforced: bool) -> None:
     restart_proxy(user, node)
     follow(user, "Reboot or add a node", node)
     assert "proto 87" in shell(node, "ip route")
-    assert enforced == ("-A KUBE-ROUTER-FORWARD" in shell(node, "iptables-save -t filter"))
     wait_until(lambda: user.pods()[node.name] != before, timeout_s=TIMEOUT_S + PATIENCE_S)
     for key in keys:  # a real reboot releases them, but these nodes all keep the machine's boot ID
         observe.ask(node, f"/v1/allocations/{key}", "DELETE")
@@ -150,7 +148,8 @@ def assert_traffic(
             assert_port(namespaces[client], namespaces[server], server, DENIED_PORT, is_open=False)
     for pod in pods:
         namespace = namespaces[pod.address]
-        assert {} == probes.unreachable(namespace, [other.address for other in pods], 10)
+        pinged = [other.address for other in pods if not (enforced and other.address.startswith(NEW))]
+        assert {} == probes.unreachable(namespace, pinged, 10)
         for address in (*servers.values(), *[service] * 8):
             assert probes.fetch(namespace, address, 80, 10) is None, (pod, address)
     assert_sources(namespaces, service, [str(node.address) for node in user.nodes if as_node])
@@ -165,7 +164,7 @@ def assert_port(client: Path, server: Path, address: str, port: int, *, is_open:
             return connection.connect_ex((address, port)) == 0
 
     with in_network(server, partial(socket.create_server, (address, port), backlog=1024)):
-        wait_until(lambda: connects() == is_open)  # kube-router needs a moment for a new pod
+        wait_until(lambda: connects() == is_open)  # a changed policy needs a moment
 
 
 def assert_sources(namespaces: dict[str, Path], service: str, node_ips: list[str]) -> None:
@@ -232,7 +231,7 @@ def prepare(user: User, old: OldNetwork) -> None:
 
 def migrate(user: User, old: OldNetwork, *, enforced: bool) -> None:
     """
-    Follows the guide, with kube-router from the start if `enforced`, and checks the traffic at every step.
+    Follows the guide, with the enforcer from the start if `enforced`, and checks the traffic at every step.
 
     This includes a node with pods of both networks, a rollback, reboots, and Weave Net's ports.
     """
@@ -244,7 +243,7 @@ def migrate(user: User, old: OldNetwork, *, enforced: bool) -> None:
         old_enforced=old.enforces_policies,
         as_node=old.masquerades_as_node,
     )
-    values = f"ports.gossip=7783,ports.http=7784,networkPolicy.image={KUBE_ROUTER}"
+    values = "ports.gossip=7783,ports.http=7784"
     user.environ["ENFORCE"] = str(enforced).lower()
     listeners = weave_net_listeners(second)
 
@@ -267,19 +266,15 @@ def migrate(user: User, old: OldNetwork, *, enforced: bool) -> None:
         assert_remaining(user, "1 node (node-1) and 2 pods")
         user.run("kubectl delete pod switched")
 
-    reboot(user, second, old, enforced=enforced)
+    reboot(user, second, old)
     assert_networks([OLD], [NEW])
     assert_remaining(user, "1 node (node-1) and 1 pod (")
-    assert "KUBE-ROUTER" not in shell(first, "iptables-save")
 
     follow(user, "Roll back a node", second)
-    if enforced and old.enforces_policies:  # obey the cordon, because kube-router's rules are still there
-        assert_networks([OLD], [NEW])
-    else:
-        add_pod(user, "rolled-back", second)
-        assert_networks([OLD], [OLD, NEW])
-        user.run("kubectl delete pod rolled-back")
-    reboot(user, second, old, enforced=False)
+    add_pod(user, "rolled-back", second)
+    assert_networks([OLD], [OLD, NEW])
+    user.run("kubectl delete pod rolled-back")
+    reboot(user, second, old)
     assert_networks([OLD], [OLD])
 
     for node, networks in ((first, ([NEW], [OLD])), (second, ([NEW], [NEW]))):
@@ -289,7 +284,8 @@ def migrate(user: User, old: OldNetwork, *, enforced: bool) -> None:
         user.pods()
         assert_networks(*networks)
 
-    with disruption_check.pinging(user.cluster, observe.pods(user.cluster), print):
+    pinging = disruption_check.pinging(user.cluster, observe.pods(user.cluster), print)
+    with nullcontext() if enforced else pinging:  # the policy allows no ping
         wait, finish = STEPS["Remove the old network"]
         user.run(wait)
         old.uninstall(user)
@@ -309,7 +305,7 @@ def add_temporary_rule(user: User) -> None:
 
 
 def remove_temporary_rule(user: User) -> None:
-    """Restores the policy, and waits until kube-router has applied it."""
+    """Restores the policy, and waits until the enforcer has applied it."""
     user.apply(POLICY)
     first, second = user.nodes
     host, server = user.cluster.network.node(first.number), user.pods()[second.name]
@@ -329,7 +325,7 @@ def assert_only_selected_clients(user: User) -> None:
     service = user.run("kubectl get service pods -o jsonpath={.spec.clusterIP}")
     for address in (*servers.values(), service):
         assert probes.fetch(namespace, address, 80, 3) is not None, address
-    assert {} == probes.unreachable(namespace, servers.values(), 10)  # kube-router never filters pings
+    assert {*servers.values()} == probes.unreachable(namespace, servers.values(), 3).keys()
     host = user.cluster.network.node(first.number)
     assert probes.fetch(host, servers[first.name], 80, 10) is None
     assert probes.fetch(host, servers[second.name], 80, 3) is not None

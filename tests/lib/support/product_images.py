@@ -1,7 +1,9 @@
-"""Assembles the images of Flannel and kube-router from supplied binaries."""
+"""Assembles the images of Flannel and kube-router from supplied binaries, and those of earlier releases."""
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -10,13 +12,20 @@ import pytest
 from simulations.testbeds.kubernetes import image
 from simulations.testbeds.kubernetes.programs import find, program
 from support.kubernetes_page import User
+from support.releases import check_out
 from support.supplied import supplied
+from weaveipam import __version__
 
-FLANNEL, KUBE_ROUTER = "registry.example.org/flannel:test", "registry.example.org/kube-router:test"
+FLANNEL = "registry.example.org/flannel:test"
+KUBE_ROUTER = "docker.io/cloudnativelabs/kube-router:v2.11.1"
+"""The name under which the manifests of 0.13.0 refer to kube-router."""
 
-SHIPPED_KUBE_ROUTER = "docker.io/cloudnativelabs/kube-router:v2.11.1"
-"""The name under which the manifests refer to kube-router."""
-
+_SAVE_IMAGE = """
+import pathlib, sys
+from simulations.testbeds.kubernetes.image import Image
+Image().save(pathlib.Path(sys.argv[1]))
+"""
+"""Builds the image of an earlier release, in its checkout."""
 _WRAPPER_LINKS = {
     f"/usr/sbin/{family}{command}": "/usr/local/bin/iptables-wrapper"
     for family in ("iptables", "ip6tables")
@@ -51,3 +60,15 @@ def load_image(
     for node in user.nodes:
         node.import_images(archive)
     archive.unlink()
+
+
+def load_release(user: User, commit: str) -> None:
+    """Checks out an earlier release as `previous`, and loads its image under the default name."""
+    previous = check_out(commit, user.checkout / "previous")
+    # Until the next release raises the version, both images would have the same name.
+    files = f"grep -rlF {__version__} deploy weaveipam/__init__.py"
+    user.run(f"cd previous; {files} | xargs -r sed -i s/{__version__}/0.12.99/g")
+    archive = user.checkout / "previous.tar"
+    subprocess.run([sys.executable, "-c", _SAVE_IMAGE, archive], cwd=previous, check=True)
+    for node in user.nodes:
+        node.import_images(archive)

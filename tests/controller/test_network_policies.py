@@ -23,8 +23,8 @@ from weaveipam.controller.shared_kinds import ALL_NODES
 from weaveipam.core.protocol.findings import Problem, without_symptoms
 from weaveipam.daemon.kubernetes.check.enforcement import policy_findings
 from weaveipam.kube.access import from_kubeconfig
-from weaveipam.kube.client import DAEMON_SETS, EVENTS, NODES, Client
-from weaveipam.kube.policies import BINDINGS, DAEMON_SET, POLICIES, enables_k3s_enforcer
+from weaveipam.kube.client import BINDINGS, DAEMON_SETS, EVENTS, NODES, Client
+from weaveipam.kube.policies import DAEMON_SET, POLICIES, enables_k3s_enforcer
 
 NAMES = {"first", "second"}
 ENFORCER = DEPLOY / "presets" / "network-policy" / "rbac.yaml"

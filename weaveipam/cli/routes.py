@@ -186,7 +186,13 @@ def _run_routes(
         switch.start()
         ready = switch.set_ready
         checks.append(switch.findings)
-    routes_loop = RoutesLoop(config, log, ready, lambda: [report for check in checks for report in check()])
+    routes_loop = RoutesLoop(
+        config,
+        log,
+        ready,
+        lambda: [report for check in checks for report in check()],
+        is_migrating=bool(labels),
+    )
     for signal_number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(signal_number, lambda *_: routes_loop.end())
     try:

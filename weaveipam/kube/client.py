@@ -78,6 +78,7 @@ class Kind:
         return f"{root}{namespace_part}/{self.plural}" + (f"/{name}" if name else "")
 
 
+BINDINGS = Kind("clusterrolebindings", "rbac.authorization.k8s.io")
 CONFIG_MAPS = Kind("configmaps", name="ConfigMap")
 EVENTS = Kind("events")
 IPAM_CLAIMS = Kind("ipamclaims", "k8s.cni.cncf.io", "v1alpha1", "IPAMClaim")

@@ -9,10 +9,9 @@ from __future__ import annotations
 
 from weaveipam.config.cluster_facts import ENFORCE_BINDING, ENFORCED_BY, K3S_ARGUMENTS, declared_enforcer
 from weaveipam.config.go_flags import is_true, parse_server_flags
-from weaveipam.kube.client import Kind, NotFoundError, Object, Reader
+from weaveipam.kube.client import BINDINGS, Kind, NotFoundError, Object, Reader
 
 POLICIES = Kind("networkpolicies", "networking.k8s.io", name="NetworkPolicy")
-BINDINGS = Kind("clusterrolebindings", "rbac.authorization.k8s.io")
 DAEMON_SET = "weaveipam"
 
 

@@ -34,6 +34,7 @@ from weaveipam.routing.firewall.stale_flows import PortChanges
 from weaveipam.routing.kernel.iptables import IptablesError
 from weaveipam.routing.kernel.netlink import Netlink
 from weaveipam.routing.model import Port, View
+from weaveipam.routing.pods import kube_router
 from weaveipam.routing.pods.departed_pods import DepartedPods
 from weaveipam.routing.pods.host import Host, ReconcileResult
 from weaveipam.routing.pods.host_ports import HostPorts
@@ -89,6 +90,7 @@ class RoutesLoop:
             means that no CNI configuration file waits for this, so the process is also ready while there is
             no pool to route.
         findings: Returns additional findings about the host. Called for each inspection.
+        is_migrating: Whether another pod network also runs on this host.
     """
 
     def __init__(
@@ -97,6 +99,8 @@ class RoutesLoop:
         log: PlainLog,
         ready: Callable[[int], None] | None,
         findings: Callable[[], Sequence[Problem]] = tuple,
+        *,
+        is_migrating: bool = False,
     ) -> None:
         self._config = config
         self._log = log
@@ -131,6 +135,7 @@ class RoutesLoop:
         self._filter_due = threading.Event()
         self._probe_sources = Sources()
         self._policies = PolicyFollower(self._client, log)
+        self._kube_router = kube_router.KubeRouterCleanup(log, is_migrating=is_migrating)
         self._inspector = NetworkInspector(
             config,
             log,
@@ -187,6 +192,7 @@ class RoutesLoop:
                 filter_tunnel = partial(self._filter_tunnel, had_tunnel=had_tunnel)
                 threading.Thread(target=filter_tunnel, name="tunnel", daemon=True).start()
                 self._policies.start()
+                threading.Thread(target=self._clean_up_kube_router, name="kube-router", daemon=True).start()
             self._owners.start()
             service_host = ServiceHost(self._config, Netlink())
             self._announcer.start(service_host)
@@ -386,6 +392,12 @@ class RoutesLoop:
                 exemption = self._tracking.exemption
                 sources.reconcile(outcome.tunnel, view, outcome.prefixes, exemption, time.monotonic())
             self._filter_due.wait(ROUND_S if outcome and outcome.tunnel else CHECK_S)
+
+    def _clean_up_kube_router(self) -> None:
+        """Deletes a stopped kube-router's rules. Has its own thread, because it calls iptables."""
+        while True:
+            self._kube_router.reconcile(time.monotonic(), is_replaced=self._policies.is_enforcing)
+            time.sleep(kube_router.POLL_S)
 
     def _wait_for_round(self, netlink: Netlink, events: RouteEvents, host: Host, nodes: int) -> str:
         """Waits until a full reconciliation is due, and returns why."""

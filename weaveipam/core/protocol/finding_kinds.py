@@ -77,6 +77,7 @@ _NAMES = {
         migration-pending kubernetes-unchecked service-degraded service-finalizer-left policies-not-enforced
         service-contested pod-rejected
     """,
+    Kind("kubernetes", "info"): "kube-router-redundant",
     Kind("netbox", "critical", "WeaveipamNetBoxProblem"): "netbox-taken",
     Kind("netbox", "warning"): """
         netbox-assigned netbox-refused netbox-unrecorded netbox-held netbox-no-pool netbox-unprotected

@@ -23,9 +23,9 @@ from weaveipam.daemon.kubernetes.services.cache import (
 )
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.permissions import BINDING
-from weaveipam.daemon.kubernetes.services.permissions import BINDINGS as CLUSTER_BINDINGS
 from weaveipam.daemon.kubernetes.services.snapshot import Snapshot, SnapshotWriter, read_snapshot
 from weaveipam.kube.access import from_kubeconfig
+from weaveipam.kube.client import BINDINGS as CLUSTER_BINDINGS
 from weaveipam.kube.client import CONFIG_MAPS, Client, Kind, Object
 from weaveipam.kube.discovery import SLICES
 from weaveipam.kube.objects import VALUES_MAX, Condition, with_conditions

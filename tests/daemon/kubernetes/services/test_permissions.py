@@ -12,9 +12,9 @@ import pytest
 from simulations.testbeds.installation import apply, install
 from simulations.testbeds.waiting import async_wait_until
 from support.patience import PATIENCE_S
-from weaveipam.daemon.kubernetes.services.permissions import BINDING, BINDINGS, Permission, ServicePermissions
+from weaveipam.daemon.kubernetes.services.permissions import BINDING, Permission, ServicePermissions
 from weaveipam.kube.access import from_kubeconfig
-from weaveipam.kube.client import Client, Kind
+from weaveipam.kube.client import BINDINGS, Client, Kind
 from weaveipam.system.tasks import in_background
 
 pytestmark = pytest.mark.slow

@@ -12,8 +12,7 @@ from collections.abc import Callable, Iterable
 
 from weaveipam.config.cluster_facts import ENFORCE_BINDING
 from weaveipam.daemon.kubernetes.policies.compiler import Compiler
-from weaveipam.daemon.kubernetes.services.permissions import BINDINGS
-from weaveipam.kube.client import Client, ForbiddenError, Object
+from weaveipam.kube.client import BINDINGS, Client, ForbiddenError, Object
 from weaveipam.kube.informer import Key
 from weaveipam.kube.policies import POLICIES
 from weaveipam.kube.reflector import Reflector

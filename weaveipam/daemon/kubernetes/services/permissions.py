@@ -19,13 +19,12 @@ from collections.abc import Awaitable, Callable
 from enum import Enum, auto
 
 from weaveipam.errors import ConfigError
-from weaveipam.kube.client import CONFIG_MAPS, ApiError, Client, ForbiddenError, Kind, NotFoundError
+from weaveipam.kube.client import BINDINGS, CONFIG_MAPS, ApiError, Client, ForbiddenError, NotFoundError
 from weaveipam.kube.informer import Informer, Source
 from weaveipam.kube.objects import only_identity
 from weaveipam.kube.service_status import SERVICES, SETTINGS
 from weaveipam.kube.watch import INITIAL_BACKOFF_S, MAX_BACKOFF_S
 
-BINDINGS = Kind("clusterrolebindings", "rbac.authorization.k8s.io")
 BINDING = "weaveipam-announce"
 UNWATCHED_S = 300.0
 """Maximum seconds between two access reviews if the binding cannot be watched."""

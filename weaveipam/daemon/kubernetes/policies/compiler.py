@@ -321,7 +321,7 @@ class Compiler:
         pod, names = self._pods[key].pod, sorted(self._pods[key].policies)
         for direction in DIRECTIONS:
             policies = (it for it in names if direction in self._active[pod.namespace, it].policy.directions)
-            if isolating := tuple(policies):
+            if pod.addresses and (isolating := tuple(policies)):
                 yield Isolation(pod, direction, isolating, _pod_chain(key, pod, direction))
 
 

@@ -3,6 +3,9 @@ Tells the compiler which pods run on this node, with which addresses and labels.
 
 The addresses come from the allocations, because the API server learns them only after a pod has started, and
 because the pods of another network are not ours to filter.
+
+A pod that has just been scheduled is passed on without addresses. Its policies are then compiled, and its
+peers listed, while the kubelet prepares the pod, so they are ready for its ADD and its first connections.
 """
 
 from __future__ import annotations
@@ -64,6 +67,7 @@ class LocalPods:
         for sandbox in self.sandboxes.values():
             if (sandbox.namespace, sandbox.name) == key and (pod := self._pods.get(*key, sandbox.uid)):
                 self._put(sandbox, pod)
+        self._expect(key)
         if key in self._adopted:
             pod = self._pods.get(*key)
             if pod and not pod.has_ended and pod.addresses == self._compiler.pod(_adopted_key(key)).addresses:
@@ -86,6 +90,13 @@ class LocalPods:
                 self._adopt(pod)
             elif sandbox and not self._pods.get(sandbox.namespace, sandbox.name, sandbox.uid):
                 self.add(sandbox._replace(namespace=pod.namespace, name=pod.name, uid=pod.uid))
+
+    def _expect(self, key: Key) -> None:
+        pod, scheduled = self._pods.get(*key), Sandbox("/".join(("scheduled", *key)), (), *key)
+        if pod is None or pod.addresses or pod.host_network or pod.has_ended:
+            self._compiler.put_pod(scheduled.key, None)
+        else:
+            self._put(scheduled, pod)
 
     def _adopt(self, pod: Pod) -> None:
         self._adopted.add(key := (pod.namespace, pod.name))

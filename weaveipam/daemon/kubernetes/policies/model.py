@@ -65,6 +65,7 @@ class LocalPod(NamedTuple):
     namespace: str
     name: str
     addresses: tuple[str, ...]
+    """Empty for a pod that is about to start. It has no chains, but makes its policies active."""
     labels: Labels | None
     """None if the labels are unknown."""
     ports: tuple[NamedPort, ...] = ()

@@ -273,7 +273,7 @@ class PodCache:
             pod, error = await self._query(key, uid, pod, since)
         elif self._requested_at(namespace) < now - REREAD_S:
             self._prefetch_queue.put_nowait((namespace, now))
-        read_at = since if pod else -math.inf
+        read_at = since if pod or not error else -math.inf
         if error and pod is None and not self.is_synced:
             pod = _matching_pod(self._stored.get(key), uid)
         cached = self._namespaces.get(namespace)

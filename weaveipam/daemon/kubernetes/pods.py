@@ -101,7 +101,7 @@ class PodLookup(NamedTuple):
     error: str = ""
     """Why the API server did not return what is missing. If this is empty, what is missing does not exist."""
     read_at: float = -math.inf
-    """The monotonic time at which the API server first sent the pod. Minus infinity if it has not."""
+    """The monotonic time at which the API server first responded about the pod, or else minus infinity."""
 
 
 def encode_pods(pods: Iterable[Pod], namespaces: Iterable[Namespace]) -> bytes:

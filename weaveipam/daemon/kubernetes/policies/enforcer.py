@@ -128,7 +128,9 @@ class Enforcer:
 
     async def _require_policies(self, lookup: PodLookup) -> None:
         policies = self._policies
-        if await policies.catch_up(lookup.read_at, WAIT_S) and (policies.is_known or policies.is_forbidden):
+        # A daemon without stored policies waits at least for the result of its first attempt.
+        contact_at = lookup.read_at if policies.is_known else max(lookup.read_at, 0)
+        if await policies.catch_up(contact_at, WAIT_S) and (policies.is_known or policies.is_forbidden):
             return
         why = next((it.error for it in policies.reflectors if it.error), "no response yet")
         raise NotIsolatedError(f"the daemon cannot read the NetworkPolicies: {why}", _WHEN_READ)
@@ -148,10 +150,8 @@ class Enforcer:
         await self._signal.wait_for(lambda: self._has_sandboxes)
         self._local.match_by_address(recorded)
         self._has_matched = True
+        self._peers.note_contact()
         self._advance()
-        # The labels from the disk are only for the time without the API server.
-        await self._signal.wait_for(lambda: all(it.has_listed for it in self._policies.reflectors))
-        self._peers.forget_labels()
 
     # Progress
 

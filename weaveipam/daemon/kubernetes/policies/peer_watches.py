@@ -24,7 +24,6 @@ from weaveipam.daemon.kubernetes.policies.peers import Peer, profile_of
 from weaveipam.kube.client import NAMESPACES, PODS, Client, Object
 from weaveipam.kube.informer import Key
 from weaveipam.kube.objects import condition_of
-from weaveipam.kube.pod_addresses import may_have_sandbox
 from weaveipam.kube.reflector import Reflector, Store
 from weaveipam.kube.watch import Watch
 from weaveipam.system.conditions import Signal
@@ -85,6 +84,7 @@ class PeerWatches:
         self._total_weight = 0
         self._evicted: set[str] = set()
         self._retried_at = -math.inf
+        self._has_had_contact = False
         self.labels_revision = 0
         """Changes with the labels of namespaces."""
 
@@ -122,11 +122,10 @@ class PeerWatches:
                     lambda: self._scope_revision != self._peers.scope_revision, RETRY_S
                 )
 
-    def forget_labels(self) -> None:
-        """Drops the labels of namespaces unless they are needed, because they would become outdated."""
-        if self._peers.namespace_labels and not self._peers.needs_namespace_labels:
-            for key in self._namespace_keys():
-                self._put_namespace(key, None)
+    def note_contact(self) -> None:
+        """Notes that the API server has responded, so the labels from the disk are no longer needed."""
+        self._has_had_contact = True
+        self._forget_labels()
 
     def _start(self, group: asyncio.TaskGroup, watch: Watch, store: Store) -> _Running:
         reflector = Reflector(watch, store, self._changed)
@@ -141,7 +140,13 @@ class PeerWatches:
         elif self._namespaces:
             self._namespaces.task.cancel()
             self._namespaces = None
-            self.forget_labels()
+            self._forget_labels()
+
+    def _forget_labels(self) -> None:
+        """Drops the labels of namespaces while nothing watches them, because they would become outdated."""
+        if self._has_had_contact and not self._peers.needs_namespace_labels:
+            for key in self._namespace_keys():
+                self._put_namespace(key, None)
 
     def _namespace_keys(self) -> list[Key]:
         return [("", name) for name in self._peers.namespace_labels]
@@ -181,7 +186,7 @@ class PeerWatches:
     def _put_pod(self, key: Key, item: Object | None) -> None:
         if key[0] in self._evicted:
             return
-        self._put_peer(key, _parse_peer(item) if item else None)
+        self._put_peer(key, parse_peer(item) if item else None)
         while self._total_weight > self._pods_max:
             evicted = max(self._weights, key=lambda it: (self._breadth_of(it), self._weights[it]))
             if self._breadth_of(evicted) < math.inf:
@@ -208,14 +213,15 @@ def _weight_of(peer: Peer | None) -> int:
     return 0 if peer is None else 1 + len(peer.profile) // _PROFILE_BYTES_PER_POD
 
 
-def _parse_peer(pod: Object) -> Peer | None:
-    """Returns None for a pod that has no address of its own."""
+def parse_peer(pod: Object) -> Peer | None:
+    """Converts a pod on another node. Returns None if it has no address of its own."""
     metadata, spec = pod["metadata"], pod["spec"]
-    if spec.get("hostNetwork") or not may_have_sandbox(pod):
+    sandbox = condition_of(pod, "PodReadyToStartContainers")
+    if spec.get("hostNetwork") or sandbox.get("status") == "False":
         return None
     # A pod that is being deleted, or that is on a lost node, can still list an address that a newer pod has.
-    started_at = condition_of(pod, "PodReadyToStartContainers").get("lastTransitionTime")
-    rank = f"{int('deletionTimestamp' not in metadata)}{started_at or metadata['creationTimestamp']}"
+    started_at = sandbox.get("lastTransitionTime") or metadata["creationTimestamp"]
+    rank = f"{int('deletionTimestamp' not in metadata)}{started_at}"
     return Peer(
         sys.intern(rank),
         sys.intern(metadata["namespace"]),

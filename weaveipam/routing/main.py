@@ -143,7 +143,7 @@ class RoutesLoop:
             lambda: [*findings(), *self._findings()],
             self._announcer,
             self._probe_sources,
-            self._policies.inspect,
+            self._policies.read_drops,
         )
         self._ended = False
 
@@ -239,6 +239,7 @@ class RoutesLoop:
     def _repair(self) -> None:
         """Triggers a reconciliation of routes and rules, and waits for it. Called from another thread."""
         self._tunnel_addresses.retry(_ROUND_TIMEOUT_S)
+        self._policies.repair(is_thorough=True)
         self._route_rounds.await_next(_ROUND_TIMEOUT_S)
         self._rule_rounds.await_next(_ROUND_TIMEOUT_S)
 

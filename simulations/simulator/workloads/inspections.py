@@ -12,13 +12,21 @@ notice if they disturb allocation.
 
 from __future__ import annotations
 
+from dataclasses import replace
+from functools import partial
 from random import Random
 
 from simulations.simulator.workloads.clients import Clients
 from simulations.simulator.world.machine import Machine, RequestResult
 from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.requests import Request
-from weaveipam.core.protocol.requests.network import Depth, Inspection, NodeNetwork, ReportNetwork
+from weaveipam.core.protocol.requests.network import (
+    Depth,
+    Inspection,
+    NodeNetwork,
+    PodIsolation,
+    ReportNetwork,
+)
 from weaveipam.core.protocol.requests.pools import PoolPage
 from weaveipam.core.protocol.requests.remote import AskMembers, GetReport, MemberReport, MemberResponses
 
@@ -26,6 +34,8 @@ PAUSE_S = 10.0
 """The mean time between two checks."""
 WORK_S = 0.2
 """The mean time that a daemon needs to inspect its node."""
+PODS = ("shop/db", "shop/web")
+"""The isolated pods of every node. Some inspections are about the first one, as those of `describe` are."""
 
 
 class NetworkChecks:
@@ -48,6 +58,8 @@ class NetworkChecks:
         if self._stopped:
             return
         inspection = Inspection(self._rng.choice(list(Depth)), self._rng.getrandbits(63))
+        if inspection.depth is Depth.LAST and inspection.number % 2:
+            inspection = replace(inspection, pod=PODS[0])
         self._request_reports(inspection)
         for machine in self._world.running():
             self._world.timeline.after(
@@ -58,20 +70,21 @@ class NetworkChecks:
 
     def _request_reports(self, inspection: Inspection) -> None:
         if machines := self._world.running():
-            self._send(
-                self._rng.choice(machines), AskMembers(GetReport(inspection=inspection, page=PoolPage("", 1)))
-            )
+            request = AskMembers(GetReport(inspection=inspection, page=PoolPage("", 1)))
+            self._send(self._rng.choice(machines), request, inspection)
 
     def _submit_finding(self, machine: Machine, inspection: Inspection) -> None:
         if machine.running:
-            network = NodeNetwork(routes=True, findings=(Problem("forwarding-off", machine.name),))
-            self._send(machine, ReportNetwork(network, (inspection,)))
+            findings = (Problem("forwarding-off", machine.name),)
+            isolation = tuple(PodIsolation(pod, "ingress", (machine.name,), 1, 0) for pod in PODS)
+            network = NodeNetwork(routes=True, findings=findings, isolation=isolation)
+            self._send(machine, ReportNetwork(network, (inspection,)), inspection)
 
-    def _send(self, machine: Machine, request: Request) -> None:
+    def _send(self, machine: Machine, request: Request, inspection: Inspection) -> None:
         if not self._stopped:
-            machine.ask(self._world.next_request(), request, self._verify_findings)
+            machine.ask(self._world.next_request(), request, partial(self._verify_findings, inspection))
 
-    def _verify_findings(self, result: RequestResult | None) -> None:
+    def _verify_findings(self, inspection: Inspection, result: RequestResult | None) -> None:
         if result is None or not isinstance(result.response, MemberResponses):
             return
         for member in result.response.responses:
@@ -81,3 +94,7 @@ class NetworkChecks:
                         f"{member.peer} reports a finding of another node"
                     )
                     self._clients.counters["finding-shown"] += 1
+                for it in member.response.network.isolation or ():
+                    assert (it.pod, it.policies) == (inspection.pod, (member.peer.name,)), (
+                        f"{member.peer} reports the isolation of another pod"
+                    )

@@ -32,7 +32,9 @@ class Inspections:
 
         Does nothing if the inspection was already requested, or if the client only wants the last findings.
         """
-        if inspection is None or inspection.depth is Depth.LAST or inspection in self._done:
+        if inspection is None or inspection in self._done:
+            return []
+        if inspection.depth is Depth.LAST and not inspection.pod:
             return []
         self._done[inspection] = False
         if len(self._done) > INSPECTIONS_MAX:

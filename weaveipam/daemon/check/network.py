@@ -12,6 +12,8 @@ An inspection's `Depth` determines how much work it does:
 - `HOST` inspects this host's network configuration again.
 - `ADDRESSES` obtains the addresses at which other nodes can probe this one.
 - `PACKETS` also sends probe packets to other nodes.
+
+An inspection of a pod only reads the counters of the NetworkPolicies, and has a queue of its own.
 """
 
 from __future__ import annotations
@@ -130,14 +132,15 @@ class Inspector:
         self._restart_s = restart_s
         self._advice = _RESTART_POD if on_kubernetes else _RESTART_UNIT
         self._path = socket.with_name(ROUTES_SOCKET_NAME)
-        self._queued: dict[Depth, list[Inspection]] = {depth: [] for depth in Depth}
-        self._due = {depth: asyncio.Event() for depth in Depth}
+        self._queued: dict[Depth | None, list[Inspection]] = {depth: [] for depth in (*Depth, None)}
+        """The waiting inspections by depth. Those of pods are under None."""
+        self._due = {depth: asyncio.Event() for depth in self._queued}
         self._probe_lock = asyncio.Lock()
         self._failing: tuple[str, ...] = ()
         """The nodes for which the path monitor keeps failing, according to the last response."""
         self._suspects = Suspects()
         self._drops: Mapping[str, int] = {}
-        """The drops of each isolated pod's chain, according to the last inspection of the host."""
+        """The drops of each isolated pod's chain, according to the last inspection of a pod."""
         self.describe_isolation: Callable[[Mapping[str, int]], tuple[PodIsolation, ...] | None] = lambda _: (
             None
         )
@@ -145,18 +148,21 @@ class Inspector:
 
     def schedule(self, inspection: Inspection) -> None:
         """Schedules an inspection to run as soon as possible."""
-        self._queued[inspection.depth].append(inspection)
-        self._due[inspection.depth].set()
+        depth = None if inspection.pod else inspection.depth
+        self._queued[depth].append(inspection)
+        self._due[depth].set()
 
     async def run(self, ask: Ask, complete: Callable[[NodeNetwork], NodeNetwork]) -> None:
         """Runs inspections until cancelled, and passes each result through `complete` to the node."""
         # Each depth has its own task. Otherwise two nodes that probe each other would block, each waiting for
         # the other's addresses.
         async with asyncio.TaskGroup() as group:
-            for depth in Depth:
+            for depth in self._queued:
                 group.create_task(restarting("inspector", partial(self._serve, ask, depth, complete)))
 
-    async def _serve(self, ask: Ask, depth: Depth, complete: Callable[[NodeNetwork], NodeNetwork]) -> None:
+    async def _serve(
+        self, ask: Ask, depth: Depth | None, complete: Callable[[NodeNetwork], NodeNetwork]
+    ) -> None:
         """Runs the inspections of one depth. Each run satisfies all requests that were queued before it."""
         due = self._due[depth]
         while True:
@@ -177,8 +183,10 @@ class Inspector:
             if depth is Depth.LAST:
                 await asyncio.sleep(INTERVAL_S)
 
-    async def _inspect(self, ask: Ask, depth: Depth) -> NodeNetwork:
+    async def _inspect(self, ask: Ask, depth: Depth | None) -> NodeNetwork:
         """Runs one inspection, and returns the state of this node's network."""
+        if depth is None:
+            return await self._ask_routes({"depth": "drops"})
         first = Depth.HOST if depth is Depth.PACKETS else depth
         network = await self._ask_routes({"depth": first.name.lower(), "down": self._suspects.down})
         if network.routes and depth is Depth.PACKETS:

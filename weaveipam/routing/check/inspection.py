@@ -36,7 +36,7 @@ class NetworkInspector:
         others: Returns additional findings about the host.
         announcer: Knows the Service addresses.
         sources: Supplies the source addresses of probes.
-        inspect_policies: Repairs the rules for NetworkPolicies, and returns the drops of each pod's chain.
+        read_drops: Returns how many packets the chain of each isolated pod has dropped.
     """
 
     def __init__(
@@ -47,12 +47,12 @@ class NetworkInspector:
         others: Callable[[], Sequence[Problem]],
         announcer: AnnouncerLoop,
         sources: Sources,
-        inspect_policies: Callable[[], Mapping[str, int]] = dict,
+        read_drops: Callable[[], Mapping[str, int]] = dict,
     ) -> None:
         self._config = config
         self._log = log
         self._repair = repair
-        self._inspect_policies = inspect_policies
+        self._read_drops = read_drops
         self._log_lock = threading.Lock()
         self._host = HostInspector(config, announcer, others, partial(self._report, "host"))
         self._paths = PathInspector(config, sources, self._report)
@@ -61,10 +61,9 @@ class NetworkInspector:
 
     def handle_request(self, document: Mapping[str, Any]) -> Mapping[str, object]:
         """Performs the inspection that a request specifies, and returns the network state."""
-        request, addresses, drops = parse_request(document), [], None
+        request, addresses = parse_request(document), []
         if request.depth is Depth.HOST:
             self._repair()
-            drops = self._inspect_policies()
         if (routed := self.routed) is not None:
             try:
                 self._inspect(routed, request)
@@ -83,7 +82,7 @@ class NetworkInspector:
             "subjects": [finding.subject for finding in findings],
             "settings": self._settings(),
             "addresses": addresses,
-            "drops": drops,
+            "drops": self._read_drops() if request.depth is Depth.DROPS else None,
             "failing": self._paths.failing(),
             "probes": [dict(zip(_PROBE_FIELDS, result, strict=False)) for result in self._paths.results],
         }

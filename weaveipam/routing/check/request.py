@@ -21,6 +21,8 @@ class Depth(StrEnum):
     """Make sure that this node has pool addresses that other nodes can probe."""
     PACKETS = "packets"
     """Send probes to the request's targets."""
+    DROPS = "drops"
+    """Only read how many packets the NetworkPolicies have dropped."""
 
 
 class Target(NamedTuple):

@@ -173,8 +173,9 @@ class OwnTable:
         counts: Counter[str] = Counter()
         with Connection() as connection:
             for rule in connection.dump(RULES, self._family, table=self.name):
+                expressions = expressions_of(rule) if b"counter" in rule.payload else ()  # decoding is slow
                 counts[rule["chain"]] += sum(
-                    int.from_bytes(it["packets"]) for name, it in expressions_of(rule) if name == "counter"
+                    int.from_bytes(it["packets"]) for name, it in expressions if name == "counter"
                 )
         return counts
 

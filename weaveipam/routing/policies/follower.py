@@ -43,13 +43,20 @@ class PolicyFollower:
         threading.Thread(target=self._follow, name="policies", daemon=True).start()
         threading.Thread(target=self._guard, name="policy-table", daemon=True).start()
 
-    def inspect(self) -> dict[str, int]:
-        """Repairs the table, and returns what `PolicyTable.read_drops` does. Safe to call from any thread."""
-        if not self._has_table.is_set():
-            return {}
-        self._repair(is_thorough=True)
+    def read_drops(self) -> dict[str, int]:
+        """Returns what `PolicyTable.read_drops` does. Safe to call from any thread."""
         with self._lock:
             return self._table.read_drops()
+
+    def repair(self, *, is_thorough: bool) -> None:
+        """Does what `PolicyTable.repair` does, and reports the result. Safe to call from any thread."""
+
+        def repair() -> None:
+            if self._table.repair(is_thorough=is_thorough):
+                self._log(Report.info("policy-rules-restored"))
+
+        if self._has_table.is_set():
+            self._attempt(repair)
 
     def _follow(self) -> None:
         installed = None
@@ -74,16 +81,9 @@ class PolicyFollower:
         while self._has_table.wait():
             time.sleep(GLANCE_S)
             began_at = time.monotonic()
-            self._repair(is_thorough=began_at >= compare_at)
+            self.repair(is_thorough=began_at >= compare_at)
             if began_at >= compare_at:
                 compare_at = began_at + max(COMPARE_S, _COMPARE_FACTOR * (time.monotonic() - began_at))
-
-    def _repair(self, *, is_thorough: bool) -> None:
-        def repair() -> None:
-            if self._table.repair(is_thorough=is_thorough):
-                self._log(Report.info("policy-rules-restored"))
-
-        self._attempt(repair)
 
     def _attempt(self, change: Callable[[], None]) -> bool:
         """Changes the table, and returns whether the kernel has accepted that."""

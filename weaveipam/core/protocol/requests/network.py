@@ -38,7 +38,7 @@ class Inspection:
     number: int = 0
     """A random ID. A repeated request has the same ID, and is executed only once."""
     pod: Annotated[str, Between(0, _POD_BYTES_MAX)] = ""
-    """The pod whose isolation to report too, as `NAMESPACE/NAME`."""
+    """The pod whose current isolation to report, as `NAMESPACE/NAME`. The depth must then be `LAST`."""
 
 
 @dataclass(frozen=True, slots=True)

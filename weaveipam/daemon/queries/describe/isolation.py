@@ -16,7 +16,7 @@ from weaveipam.daemon.queries.describe.report import Report
 
 async def describe_isolation(report: Report, name: str, node: str) -> None:
     """Adds a fact for each direction, unless the node enforces no policies or does not respond."""
-    query = GetReport(inspection=replace(new_inspection(Depth.HOST), pod=name), page=PoolPage("", 1))
+    query = GetReport(inspection=replace(new_inspection(Depth.LAST), pod=name), page=PoolPage("", 1))
     wait_s = report.holders.wait_s
     replies = await inspect_members(report.ask, AskMembers(query, (node,), wait_s), wait_s)
     for member in () if isinstance(replies, Refusal) else replies.responses:

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from simulations.testbeds.hosts.announcing_cluster import PORT, AnnouncingCluster
+from simulations.testbeds.hosts.pod_cluster import PodCluster
 from simulations.testbeds.hosts.processes import Process
 from simulations.testbeds.kubernetes.programs import program
 from weaveipam.kube.discovery import SLICES
@@ -36,7 +37,7 @@ class Connections(NamedTuple):
 
 
 @contextmanager
-def kube_proxy(cluster: AnnouncingCluster, name: str, kubeconfig: Path, mode: str) -> Iterator[Process]:
+def kube_proxy(cluster: PodCluster, name: str, kubeconfig: Path, mode: str) -> Iterator[Process]:
     """Runs the real kube-proxy on a node."""
     options = [f"--kubeconfig={kubeconfig}", f"--hostname-override={name}", f"--proxy-mode={mode}"]
     daemon = cluster.daemons[name]

@@ -93,7 +93,7 @@ _changed: dict[FunctionType, ast.Module] = {}
 
 def _plain(function: Callable[..., object]) -> FunctionType:
     """The function without its decorators."""
-    plain = inspect.unwrap(function)
+    plain = inspect.unwrap(getattr(function, "__func__", function))
     assert isinstance(plain, FunctionType)
     return plain
 

@@ -44,7 +44,7 @@ from support.policy_probes import Host, find_differences
 from weaveipam.config.cluster_facts import ENFORCE_BINDING
 from weaveipam.daemon.kubernetes.pods import FILE_NAME as PODS_FILE
 from weaveipam.daemon.kubernetes.policies import disk, feed
-from weaveipam.daemon.kubernetes.services.permissions import BINDINGS
+from weaveipam.kube.client import BINDINGS
 from weaveipam.kube.discovery import SLICES
 from weaveipam.kube.policies import POLICIES
 from weaveipam.kube.service_status import SERVICES

@@ -108,7 +108,7 @@ def encode_pods(pods: Iterable[Pod], namespaces: Iterable[Namespace]) -> bytes:
     """Returns the content of `FILE_NAME`. It omits the pods' status, which changes often."""
     unset = {"addresses": (), "has_current_addresses": False}
     entries = [_fields_of(pod) | unset for pod in pods]
-    # The ports have a list of their own, because 0.13.0 rejects a pod with an unknown field.
+    # COMPAT(0.13.0, running): it rejects a pod with an unknown field, so the ports have their own list.
     ports = [entry.pop("ports") for entry in entries]
     return json.dumps(
         {"pods": entries, "ports": ports, "namespaces": [*map(_fields_of, namespaces)]}

@@ -17,9 +17,10 @@ if TYPE_CHECKING:  # not imported at run time, so that the process starts faster
 
 TABLE = "weaveipam-policy-gap"
 """
-The table has the name of one that 0.13.0 deletes when it starts, so a rollback leaves no rule behind.
+The name of the table.
 
-That release first parses each key as an address, unless its set is dynamic.
+COMPAT(0.13.0, running): that release deletes a table with this name when it starts, so a rollback leaves no
+rule behind. It first parses each key as an address, unless its set is dynamic.
 """
 
 _SET_INTERVAL, _SET_MAP, _INTERVAL_END, _TYPE_PORT, _TYPE_VERDICT = 0x4, 0x8, 0x1, 13, -0x100

@@ -1,6 +1,8 @@
 """
 Boots a virtual machine in QEMU, with KVM if this machine has it, and otherwise with software emulation.
 
+Some hypervisors offer a nested KVM that cannot boot Linux. There, set `VM_EMULATE=1` to use emulation.
+
 The machine can reach only the hosts of its `Lab`. Commands run through QEMU's guest agent, which needs no
 network: https://www.qemu.org/docs/master/interop/qemu-ga-ref.html
 """
@@ -9,6 +11,7 @@ from __future__ import annotations
 
 import json
 import math
+import os
 import signal
 import socket
 import subprocess
@@ -112,7 +115,8 @@ class VirtualMachine(LinuxHost):
 
     def _command(self) -> list[str]:
         # QEMU uses the first accelerator that works. Newer CPU models are slower to emulate.
-        command = [image.QEMU, "-accel", "kvm", "-accel", "tcg", "-cpu", "Nehalem", "-m", "2G"]
+        kvm = [] if os.environ.get("VM_EMULATE") else ["-accel", "kvm"]
+        command = [image.QEMU, *kvm, "-accel", "tcg", "-cpu", "Nehalem", "-m", "2G"]
         command += ["-nodefaults", "-no-reboot", "-display", "none", "-serial", "stdio"]
         command += ["-kernel", str(image.KERNEL), "-initrd", str(image.INITRD), "-append", _KERNEL_ARGUMENTS]
         command += ["-drive", f"file={self._disk},format=raw,if=virtio", "-device", "virtio-rng"]

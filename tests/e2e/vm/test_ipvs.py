@@ -10,7 +10,6 @@ itself. So a response from node-2 has passed through the machine's IPVS.
 from __future__ import annotations
 
 import json
-import shutil
 import subprocess
 from collections.abc import Iterator
 from functools import partial
@@ -24,17 +23,16 @@ from simulations.testbeds.hosts.callers import OPEN, Callers
 from simulations.testbeds.hosts.namespaces import SWITCH
 from simulations.testbeds.hosts.segments import bridge_of
 from simulations.testbeds.hosts.wires import Wires
-from simulations.testbeds.kubernetes.programs import find, program
 from simulations.testbeds.vm.machine import NAME, VirtualMachine
 from support.kubernetes_page import ROOT
-from support.virtual_machine import ADDRESS, ADDRESS_V6, MARKS, configure
+from support.virtual_machine import ADDRESS, ADDRESS_V6, configure
+from support.virtual_node import MARKS, create_node, start_node
 from weaveipam.config.cluster_facts import EXCLUDED
-from weaveipam.kube.access import ACCOUNT
 from weaveipam.kube.client import NODES, Client
 from weaveipam.kube.discovery import SLICES
 from weaveipam.kube.service_status import SERVICES, Announced, Mode
 
-pytestmark = [*MARKS, pytest.mark.skipif(not find("kube-proxy"), reason="needs `make kubernetes`")]
+pytestmark = MARKS
 
 OTHER, BACKEND = "node-1", "node-2"
 PRESET = "wan"
@@ -51,27 +49,11 @@ NETWORKD = {
     "ports.network": "[Match]\nName=eth*\n[Network]\nBond=bond0\n",
     "bond.network": f"[Match]\nName=bond0\n[Network]\nVLAN={INTERFACE}\nLinkLocalAddressing=no\n",
 }
-# The API server's certificate is for 127.0.0.1, and the client host forwards the port.
-# kube-proxy exits unless connection tracking is already loaded.
-START_NODE = f"""
-systemd-run --socket-property=ListenStream=127.0.0.1:$port \
-  /usr/lib/systemd/systemd-socket-proxyd 172.30.0.100:$port
-mkdir -p {ACCOUNT}; cp account/* {ACCOUNT}
-printf '%s\\n' WEAVEIPAM_KUBERNETES=true KUBERNETES_SERVICE_HOST=127.0.0.1 KUBERNETES_SERVICE_PORT=$port \
-  > /etc/weaveipam/env
-echo WEAVEIPAM_ROUTES_POD_NETWORK=false >> /etc/weaveipam/env
-cp deploy/systemd/* /etc/systemd/system; systemctl start weaveipam weaveipam-routes
-echo 1 | tee /proc/sys/net/ipv{{4,6}}/conf/all/forwarding
-modprobe ip_vs
-systemd-run --unit=kube-proxy ./kube-proxy --kubeconfig=$PWD/kubeconfig --proxy-mode=ipvs --ipvs-strict-arp
-systemd-run busybox nc -ll -p {OTHER_PORT} -e echo -n {NAME}
-"""
 
 
 async def add_node(client: Client) -> None:
     """Creates the machine's Node, and keeps the backend from announcing."""
-    addresses = [{"type": "InternalIP", "address": address} for address in (ADDRESS, ADDRESS_V6)]
-    await client.create(NODES, {"metadata": {"name": NAME}, "status": {"addresses": addresses}})
+    await create_node(client)
     await client.patch(NODES, BACKEND, {"metadata": {"labels": {EXCLUDED: ""}}})
 
 
@@ -116,17 +98,13 @@ def machine(
     api_server: ApiServer, cluster: AnnouncingCluster, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[VirtualMachine]:
     """A node with weaveipam, kube-proxy, and a server that belongs to no Service."""
-    peer, credentials = cluster.daemons[OTHER], api_server.kubeconfig.parent
+    peer = cluster.daemons[OTHER]
     with VirtualMachine(cluster.lab, [SWITCH, SWITCH], tmp_path_factory.mktemp("vm")) as made:
         configure(made, INTERFACE, peer)
         for name, text in NETWORKD.items():
             made.write(f"/etc/systemd/network/{name}", text)
-        made.write("/root/kubeconfig", api_server.kubeconfig.read_text().replace(str(credentials), "account"))
-        shutil.copytree(peer.plan.account, made.root / "root/account")
-        for file in (program("kube-proxy"), credentials / "admin.crt", credentials / "admin.key"):
-            shutil.copy(str(file), made.root / "root")
-        made.power_on()
-        made.run(f"port={peer.plan.port}{START_NODE}")
+        start_node(made, api_server, peer, "WEAVEIPAM_ROUTES_POD_NETWORK=false")
+        made.run(f"systemd-run busybox nc -ll -p {OTHER_PORT} -e echo -n {NAME}")
         made.repeat("grep Masq /proc/net/ip_vs")
         yield made
 

@@ -49,6 +49,8 @@ class Program:
     """The binary that `build` compiled from `SOURCE`."""
     netns: str = "/var/run/netns/bench"
     """The network namespace of every container. An IPAM plugin never enters it."""
+    args: str = ""
+    """The value of `CNI_ARGS`."""
 
     def call(self, verb: str, first: int, count: int, concurrency: int = 1) -> CallSeries:
         """
@@ -63,6 +65,7 @@ class Program:
         environ = {
             "CNI_COMMAND": verb,
             "CNI_NETNS": self.netns,
+            "CNI_ARGS": self.args,
             "CNI_PATH": str(self.path.parent),
         }
         command = map(str, (self.callers, self.path, self.config, concurrency, first, count))

@@ -54,9 +54,12 @@ MTU = 1450
 class Node:
     """A host in its own network namespace, which calls a chain of plugins as a container runtime does."""
 
-    def __init__(self, lab: Lab, programs: Path, callers: Path, document: Mapping[str, Any]) -> None:
+    def __init__(
+        self, lab: Lab, programs: Path, callers: Path, document: Mapping[str, Any], namespace: str = ""
+    ) -> None:
+        """Uses the network namespace of an existing host, or creates one if `namespace` is empty."""
         self._lab, self._programs, self._callers, self._document = lab, programs, callers, document
-        self._namespace = Path(lab.add_pod()).name
+        self._namespace = namespace or Path(lab.add_pod()).name
         self.pods = 0
         """The number of pods that keep running on the node."""
 
@@ -65,18 +68,18 @@ class Node:
         self._call("ADD", self._lab.add_pod())
         self.pods += 1
 
-    def time_pod(self, netns: str) -> dict[str, float]:
-        """Adds one more pod and deletes it again. Returns the seconds that each verb took."""
-        return {verb: self._call(verb, netns) for verb in VERBS}
+    def time_pod(self, netns: str, args: str = "") -> dict[str, float]:
+        """Adds one more pod with `args` as `CNI_ARGS`, and deletes it. Returns the seconds of each verb."""
+        return {verb: self._call(verb, netns, args) for verb in VERBS}
 
-    def _call(self, verb: str, netns: str) -> float:
+    def _call(self, verb: str, netns: str, args: str = "") -> float:
         """Calls every plugin of the chain, and returns their total seconds without the runtime's overhead."""
         config, plugins = self._programs.with_name("plugin"), self._document["plugins"]
         shared = {key: self._document[key] for key in ("cniVersion", "name")}
         took_s = 0.0
         for plugin in plugins if verb == "ADD" else reversed(plugins):
             config.write_text(json.dumps({**plugin, **shared}))
-            program = Program(self._programs / plugin["type"], config, self._callers, netns)
+            program = Program(self._programs / plugin["type"], config, self._callers, netns, args)
             took_s += within(self._namespace, partial(program.call, verb, self.pods, 1)).seconds[0]
             if verb == "ADD":
                 shared["prevResult"] = json.loads(config.with_suffix(".answers").read_text())
@@ -93,17 +96,22 @@ def measure(bench: Bench) -> list[Table]:
     why = why_unavailable()
     if why is not None:
         raise PluginError(BRIDGE, "", 999, why)
-    programs = install(bench.directory).parent
-    (programs / MAIN_PROGRAM).symlink_to(programs / OURS)
-    for name in (BRIDGE, HOST_LOCAL, "ptp", "portmap"):
-        (programs / name).symlink_to(find_plugin(name, PLUGIN_DIRECTORIES))
-    callers = build(SOURCE, bench.directory / "callers")
+    programs, callers = prepare_programs(bench.directory)
     build(SOURCE.with_name("floor.c"), programs / "floor")
     with single_daemon(bench.directory) as daemon, _daemon_with_many_pools(bench) as crowded:
         start(daemon)
         start(crowded)
         bridge = _measure_bridge(bench, daemon, programs, callers)
         return [_measure_chains(bench, {OURS: daemon, MANY_POOLS: crowded}, programs, callers), bridge]
+
+
+def prepare_programs(directory: Path) -> tuple[Path, Path]:
+    """Returns a new directory with our plugins and the standard ones, and the binary that calls them."""
+    programs = install(directory).parent
+    (programs / MAIN_PROGRAM).symlink_to(programs / OURS)
+    for name in (BRIDGE, HOST_LOCAL, "ptp", "portmap"):
+        (programs / name).symlink_to(find_plugin(name, PLUGIN_DIRECTORIES))
+    return programs, build(SOURCE, directory / "callers")
 
 
 def _daemon_with_many_pools(bench: Bench) -> Daemon:
@@ -115,7 +123,7 @@ def _daemon_with_many_pools(bench: Bench) -> Daemon:
     return Daemon(replace(single_daemon(bench.directory, "crowded").plan, pools=(), config=config))
 
 
-def _standard_conflist(directory: Path) -> dict[str, Any]:
+def standard_conflist(directory: Path) -> dict[str, Any]:
     """Returns a configuration of standard plugins that is equivalent to weaveipam's default install."""
     ranges, routes = [[{"subnet": RANGE}]], [{"dst": "0.0.0.0/0"}]
     ipam = {"type": HOST_LOCAL, "ranges": ranges, "routes": routes, "dataDir": str(directory)}
@@ -129,7 +137,7 @@ def _measure_chains(bench: Bench, daemons: Mapping[str, Daemon], programs: Path,
         name: Example(daemon.cni_socket, network=NetworkKind.VETH, mtu=MTU).document()
         for name, daemon in daemons.items()
     }
-    conflists[STANDARD] = _standard_conflist(bench.directory / "files")
+    conflists[STANDARD] = standard_conflist(bench.directory / "files")
     conflists[FLOOR] = {**conflists[STANDARD], "plugins": [{"type": "floor"}]}
     timings: dict[tuple[str, str, int], list[float]] = {}
     with Lab() as lab:

@@ -327,7 +327,8 @@ def _table(bench: Bench, used: Mapping[str, Readings]) -> Table:
             ROUTES_PEAK: LIMITS_BYTES["routes"],
         }
         if name != OURS:
-            bars[name] |= {text: GROWTH_MAX * used[OURS][text] for text in (CHANGE, POD_START)}
+            measurable = (text for text in (CHANGE, POD_START) if used[OURS][text])
+            bars[name] |= {text: GROWTH_MAX * used[OURS][text] for text in measurable}
     if theirs := used.get(KUBE_ROUTER):
         bars[OURS] |= {text: share * theirs[text] for text, share in KUBE_ROUTER_SHARES_MAX.items()}
     namespaces = bench.scaled(NAMESPACES)

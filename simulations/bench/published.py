@@ -47,14 +47,14 @@ BENCHMARKS_PAGE = Page(
 # Benchmarks
 
 This page shows weaveipam's latency and resource usage, and compares it with host-local, the standard CNI
-plugins, Flannel, keepalived and MetalLB. The programs take turns on one machine, so ratios are more reliable
-than absolute times. For the cost of gossip in large clusters, see [Scale](scale.md).
+plugins, Flannel, kube-router, keepalived and MetalLB. The programs take turns on one machine, so ratios are
+more reliable than absolute times. For the cost of gossip in large clusters, see [Scale](scale.md).
 
 `make bench` generates this page, and writes all results to [benchmarks.json](benchmarks.json).
 It needs root, an idle machine and about two hours. `make bench ARGS="--only podnet"` measures one part.
 
 The parts are not always measured together, so compare absolute times only between tables from the same
-[machine](#machines). The published comparisons used Flannel v0.28.9 and MetalLB v0.16.1.
+[machine](#machines). The published comparisons used Flannel v0.28.9, kube-router v2.11.1 and MetalLB v0.16.1.
 """,
     headlines={
         "With 32 concurrent callers, weaveipam has {} the throughput of host-local.": (
@@ -145,10 +145,25 @@ The parts are not always measured together, so compare absolute times only betwe
         ),
         Excerpt(
             title="NetworkPolicy enforcement",
-            rows={
-                ("NetworkPolicy enforcement", text): text.capitalize()
-                for text in ("throughput", "round trip", "new connections", "memory of kube-router")
-            },
+            rows=_rows(
+                "NetworkPolicy enforcement",
+                *("Loss of throughput", "Increase of the round-trip time", "Increase of the time to connect"),
+                *("From a policy's change to its effect", "CPU time for a pod's start on another node"),
+                *(
+                    "ADD of an isolated pod",
+                    "ADD of a policy's first pod on the node",
+                    "ADD, standard plugins",
+                ),
+                *("Extra memory", "Peak memory of the daemon", "Peak memory of `routes`"),
+            ),
+        ),
+        Excerpt(
+            title="A cluster without NetworkPolicies",
+            rows=_rows(
+                "A cluster without NetworkPolicies",
+                *("Extra firewall rules", "Extra watches of pods", "Extra memory"),
+                *("Loss of throughput", "Increase of the round-trip time"),
+            ),
         ),
         Excerpt(
             title="Compared with MetalLB",

@@ -66,7 +66,7 @@ class Isolation:
                 await asyncio.sleep(RETRY_S)
                 continue
             for key in known - attachments.keys():
-                self._enforcer.forget(key)
+                self._enforcer.forget(key, may_run=True)  # an operator may have released it
             if not is_restored:
                 primary = [(key, it[0]) for key, it in attachments.items() if _is_primary(key)]
                 primary.sort(key=lambda pair: pair[1].since)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import socket
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -44,6 +45,7 @@ from support.policy_probes import Host, find_differences
 from weaveipam.config.cluster_facts import ENFORCE_BINDING
 from weaveipam.daemon.kubernetes.pods import FILE_NAME as PODS_FILE
 from weaveipam.daemon.kubernetes.policies import disk, feed
+from weaveipam.daemon.kubernetes.policies.policy_watch import CONFIRM_S
 from weaveipam.kube.client import BINDINGS
 from weaveipam.kube.discovery import SLICES
 from weaveipam.kube.policies import POLICIES
@@ -180,7 +182,7 @@ def test_the_rules_outlast_processes_the_api_server_and_reloads(cluster: Policed
         assert is_denied(other, server)
 
     assert_enforced()
-    wait_until_stored(cluster, FIRST, PODS_FILE, "server")
+    wait_until_stored(cluster, FIRST, PODS_FILE, '"name": "shop"')  # the namespace is stored after its pod
     wait_until_stored(cluster, FIRST, disk.FILE_NAME, "server")
     cluster.has_api_server = False
     cluster.kill(FIRST)
@@ -216,7 +218,8 @@ def test_pods_start_under_the_stored_policies_after_a_reboot(cluster: PolicedClu
         pod("other", FIRST, "client"),
     )
     before = [*map(cluster.run, pods)]
-    wait_until_stored(cluster, FIRST, PODS_FILE, "other")
+    for name in ("other", "shop", "clients"):
+        wait_until_stored(cluster, FIRST, PODS_FILE, f'"name": "{name}"')
     wait_until_stored(cluster, FIRST, disk.FILE_NAME, "clients")
     cluster.has_api_server = False
     cluster.kill(FIRST)
@@ -255,6 +258,18 @@ def test_the_table_exists_only_while_it_is_needed(cluster: PolicedCluster) -> No
     wait_until(lambda: is_denied(locked, other))
     cluster.administer(lambda client: client.delete(POLICIES, "locked", "shop"))
     wait_until(lambda: not any(map(cluster.has_table, cluster.daemons)), "the last policy has gone")
+
+
+@pytest.mark.slow
+def test_an_uninstall_leaves_running_pods_isolated(cluster: PolicedCluster) -> None:
+    """Daemons that outlive their RBAC objects do not mistake that for a disabled enforcer."""
+    other, locked = cluster.run(pod("other", SECOND, "other")), cluster.run(pod("locked", FIRST, "locked"))
+    cluster.put_policy("locked", LOCKED)
+    wait_until(lambda: is_denied(locked, other))
+    cluster.administer(lambda client: client.delete(BINDINGS, ENFORCE_BINDING))
+    cluster.administer(lambda client: client.delete(BINDINGS, "weaveipam"))
+    time.sleep(CONFIRM_S + 2)
+    assert is_denied(locked, other)
 
 
 @pytest.mark.slow

@@ -85,7 +85,7 @@ class Reflector:
 
     async def _list_and_watch(self) -> None:
         if not self._must_list and self.watch.is_interrupted:
-            self._must_list = not await self.watch.can_resume()
+            self._must_list = not await self.watch.can_resume() or self._hurried.is_set()
         if self._must_list:
             await self._list()
         self._must_list, self.has_listed, self.stale_since, self.error = False, True, None, None

@@ -198,3 +198,31 @@ def test_blocks_are_read_as_kubernetes_reads_them() -> None:
     ]
     expected = [["10.0.0.0", "10.0.0.3"], ["10.0.0.128", "10.0.0.255"], ["fd00:10::", "fd00:10::1"]]
     assert expected == ranges_of(blocks)
+
+
+@pytest.mark.parametrize(
+    ("peer", "is_omitted"),
+    [
+        ({"ipBlock": {"cidr": "0fd00::/64"}}, False),
+        ({"ipBlock": {"cidr": "nonsense"}}, True),
+        ({"ipBlock": {"cidr": "10.0.0.0/8", "except": ["10.0.0.1/32"] * 20_000}}, True),
+        ({"podSelector": {"matchLabels": {f"key-{number}": "" for number in range(6000)}}}, True),
+    ],
+    ids=["leading-zero", "invalid", "many-exceptions", "long-selector"],
+)
+def test_an_odd_peer_costs_only_its_own_rule(peer: Object, is_omitted: bool) -> None:
+    """The pod is isolated, and the policy's other rule applies."""
+    compiler = Compiler(PolicyStore())
+    add_local(compiler, "shop", 1)
+    compiler.put_policy(("shop", "db"), policy({"from": [peer]}, {"ports": [{"port": 80}]}))
+    assert compiler.is_isolated("shop-1")
+    assert ([80], is_omitted) == (allowed_ports(finish(compiler), "shop/db"), bool(compiler.omitted))
+
+
+def test_a_new_list_keeps_the_policies_that_came_before_a_flood(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An unchanged policy does not compete for its memory again."""
+    monkeypatch.setattr(store, "CLUSTER_BYTES_MAX", 256 << 10)
+    policies, ordinary = PolicyStore(), [("shop", f"p{number}") for number in range(100)]
+    for key in (*ordinary, *(("flood", f"p{number}") for number in range(500)), *ordinary):
+        policies.put(key, policy(FROM_WEB))
+    assert {"flood"} == {namespace for namespace, _ in policies.omitted}

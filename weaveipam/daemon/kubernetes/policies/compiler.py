@@ -212,8 +212,7 @@ class Compiler:
             # Compiling takes time too, so one namespace cannot even try to use the whole budget.
             allowance = self._budget // 2 - self._costs[namespace]
             for direction, text in active.policy.rules():
-                rule = Rule.parse(namespace, direction, text)
-                if rule.cost > allowance:
+                if (rule := Rule.parse(namespace, direction, text, allowance)) is None:
                     self.omitted.add(key)
                     continue
                 allowance -= rule.cost

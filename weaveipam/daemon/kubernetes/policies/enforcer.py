@@ -122,9 +122,13 @@ class Enforcer:
             why = lookup.error or "it does not exist"
             problem = f"the daemon cannot read this pod from the API server: {why}"
             raise NotIsolatedError(problem, f"its labels choose its NetworkPolicies, so {_WHEN_READ}")
-        if not await self.feed.wait_until_installed(WAIT_S):
-            problem = "weaveipam routes has not applied the NetworkPolicies for this pod's address yet"
-            raise NotIsolatedError(problem, f"see `weaveipam check`, and {ROUTES_LOG}")
+        if await self.feed.wait_until_installed(WAIT_S):
+            return
+        if self._progress() is Progress.UNKNOWN:
+            problem = "the daemon has restarted, and cannot read this node's pods from the API server"
+            raise NotIsolatedError(problem, f"it needs them for the NetworkPolicies, so {_WHEN_READ}")
+        problem = "weaveipam routes has not applied the NetworkPolicies for this pod's address yet"
+        raise NotIsolatedError(problem, f"see `weaveipam check`, and {ROUTES_LOG}")
 
     async def _require_policies(self, lookup: PodLookup) -> None:
         policies = self._policies
@@ -135,9 +139,9 @@ class Enforcer:
         why = next((it.error for it in policies.reflectors if it.error), "no response yet")
         raise NotIsolatedError(f"the daemon cannot read the NetworkPolicies: {why}", _WHEN_READ)
 
-    def forget(self, key: str) -> None:
-        """Removes the sandbox with this allocation key, if there is one."""
-        self._local.remove(key)
+    def forget(self, key: str, *, may_run: bool = False) -> None:
+        """Removes the sandbox with this allocation key, if there is one. See `LocalPods.remove`."""
+        self._local.remove(key, may_run=may_run)
         self._advance()
 
     def _note_pod(self, key: Key) -> None:
@@ -171,11 +175,16 @@ class Enforcer:
             return Progress.DISABLED
         if not self._compiler.store:
             return Progress.EMPTY
-        self._has_started = self._has_started or (self._has_sandboxes and not self._local.has_doubts)
+        has_listed = all(it.has_listed for it in self._policies.reflectors)
+        if self._has_sandboxes and not self._has_started:
+            # Without the API server, the stored pods must account for all that the kernel's rules apply to.
+            self._has_started = self._has_matched or (
+                not has_listed and self._local.knows_all(self.feed.recorded)
+            )
         if not self._has_started:
             return Progress.UNKNOWN
-        has_listed = self._has_matched and all(it.has_listed for it in self._policies.reflectors)
-        is_complete = has_listed and not self._compiler.has_work and self._peers.is_complete
+        has_all = has_listed and self._has_matched and self._peers.is_complete
+        is_complete = has_all and not self._compiler.has_work
         return Progress.COMPLETE if is_complete else Progress.INCOMPLETE
 
     async def _store(self) -> None:
@@ -183,7 +192,7 @@ class Enforcer:
         written = None
 
         def revision() -> object:
-            if not self._policies.is_known:
+            if not (self._policies.is_known or self._policies.is_forbidden):
                 return written
             return self._policies.is_enabled, self._policies.revision, self._peers.labels_revision
 

@@ -116,6 +116,8 @@ class RuleFeed:
         """Notes that the kernel has the version `after`, and waits up to `wait_s` for the next update."""
         if after == self._version and self._confirmed != self._sent:
             self._confirmed, self._leftovers, self.behind_since = self._sent, {}, None
+            journal = self._ruleset.addresses
+            self._record({it for it in self.recorded if it in journal.values or it in journal.earlier})
             self.advance(self._progress)
         if await self._signal.wait_for(lambda: self._next_mode(after), wait_s):
             await self._signal.wait_for(

@@ -10,7 +10,7 @@ peers listed, while the kubelet prepares the pod, so they are ready for its ADD 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 from typing import NamedTuple
 
 from weaveipam.daemon.kubernetes.pod_cache import PodCache
@@ -43,13 +43,10 @@ class LocalPods:
         self._adopted: set[Key] = set()
         """The running pods whose allocations are lost. Their status has their addresses instead."""
 
-    @property
-    def has_doubts(self) -> bool:
-        """Whether a pod is isolated only because the API server has not sent its labels yet."""
-        return not self._pods.is_synced and any(
-            self._compiler.pod(key).labels is None and self._compiler.is_isolated(key)
-            for key in self.sandboxes
-        )
+    def knows_all(self, addresses: Collection[str]) -> bool:
+        """Returns whether each address belongs to a pod whose labels are known."""
+        pods = (self._compiler.pod(key) for key in self.sandboxes)
+        return {it for pod in pods if pod.labels is not None for it in pod.addresses}.issuperset(addresses)
 
     def add(self, sandbox: Sandbox, found: Pod | None = None) -> None:
         """Adds a sandbox. `found` is its pod, as the ADD has read it."""
@@ -57,9 +54,12 @@ class LocalPods:
         self.sandboxes[sandbox.key] = sandbox
         self._put(sandbox, (cached or found) if self._pods.is_synced else (found or cached))
 
-    def remove(self, key: str) -> None:
-        """Removes a sandbox, if it is known."""
-        if self.sandboxes.pop(key, None):
+    def remove(self, key: str, *, may_run: bool = False) -> None:
+        """Removes a sandbox, if it is known. If it `may_run`, its pod's status decides when its rules end."""
+        if sandbox := self.sandboxes.pop(key, None):
+            pod = self._pods.get(sandbox.namespace, sandbox.name, sandbox.uid) if may_run else None
+            if pod and _is_running(pod) and set(pod.addresses) == set(sandbox.addresses):
+                self._adopt(pod)
             self._compiler.put_pod(key, None)
 
     def note_pod(self, key: Key) -> None:
@@ -84,11 +84,13 @@ class LocalPods:
         its store, if their addresses are among those that the previous daemon has `recorded`.
         """
         holders = {address: it for it in self.sandboxes.values() for address in it.addresses}
-        for pod in _with_addresses(self._pods.pods()):
+        for pod in filter(_is_running, self._pods.pods()):
             sandbox = holders.get(pod.addresses[0])
             if sandbox is None and pod.addresses[0] in recorded:
                 self._adopt(pod)
             elif sandbox and not self._pods.get(sandbox.namespace, sandbox.name, sandbox.uid):
+                if sandbox.name and not pod.has_current_addresses:
+                    continue  # the status may be from before the sandbox got this address
                 self.add(sandbox._replace(namespace=pod.namespace, name=pod.name, uid=pod.uid))
 
     def _expect(self, key: Key) -> None:
@@ -116,5 +118,5 @@ def _adopted_key(key: Key) -> str:
     return "/".join(("status", *key))
 
 
-def _with_addresses(pods: Iterable[Pod]) -> Iterable[Pod]:
-    return (pod for pod in pods if pod.addresses and not (pod.host_network or pod.has_ended))
+def _is_running(pod: Pod) -> bool:
+    return bool(pod.addresses) and not (pod.host_network or pod.has_ended)

@@ -23,7 +23,7 @@ Selector: TypeAlias = tuple[Requirement, ...]
 
 _NAME_LABEL = "kubernetes.io/metadata.name"
 """The label in which the API server repeats the name of a namespace."""
-_LEADING_ZEROS = re.compile(r"\b0+(?=\d)")
+_LEADING_ZEROS = re.compile(r"\b0+(?=[0-9a-fA-F])")
 
 
 def matches(selector: Selector, labels: Labels | None) -> bool:

@@ -21,6 +21,7 @@ from weaveipam.daemon.kubernetes.policies.ruleset import NO_ENTRY, Element, Entr
 
 _PROFILE_BYTES_MAX = 8192
 """The size beyond which a pod's labels and named ports count as unknown, which limits their memory."""
+_ALL = ""
 
 
 class Peer(NamedTuple):
@@ -74,7 +75,7 @@ class PeerIndex:
         self._claims: dict[str, tuple[Peer, ...]] = {}
         self.namespace_labels: dict[str, Labels] = {}
         self._covering: dict[str, list[tuple[str, PodSet]]] = {}
-        """A cache of the used sets that cover each namespace."""
+        """A cache of the used sets that cover each namespace. Those that cover all are under `_ALL` only."""
         self._new_sets: dict[str, None] = {}
         self._outdated: dict[str, None] = {}
         """The namespaces whose pods have to be evaluated again, in order."""
@@ -214,6 +215,7 @@ class PeerIndex:
 
     def _invalidate(self, namespaces: Iterable[str]) -> None:
         self.scope_revision += 1
+        self._covering.pop(_ALL, None)
         for namespace in namespaces:
             self._covering.pop(namespace, None)
             self._outdated[namespace] = None
@@ -236,7 +238,8 @@ class PeerIndex:
 
     def _elements_of(self, peer: Peer) -> Iterator[Element]:
         yield from peer.chains or ()
-        if not peer.namespace or not (covering := self._sets_covering(peer.namespace)):
+        covering = self._sets_covering(_ALL) + self._sets_covering(peer.namespace) if peer.namespace else ()
+        if not covering:
             return
         labels, ports = json.loads(peer.profile)
         for name, pods in covering:
@@ -249,8 +252,11 @@ class PeerIndex:
 
     def _sets_covering(self, namespace: str) -> list[tuple[str, PodSet]]:
         if namespace not in self._covering:
-            used = ((name, it) for name, it in self._sets.items() if it.users)
-            self._covering[namespace] = [(name, it.pods) for name, it in used if it.covers(namespace)]
+            self._covering[namespace] = [
+                (name, it.pods)
+                for name, it in self._sets.items()
+                if it.users and it.covers(namespace) and (namespace == _ALL or not it.covers(_ALL))
+            ]
         return self._covering[namespace]
 
 

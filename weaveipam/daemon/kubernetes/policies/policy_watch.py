@@ -2,17 +2,20 @@
 Follows whether the enforcer is enabled and, if it is, the cluster's NetworkPolicies.
 
 The switch is a ClusterRoleBinding, which also grants the permissions that the enforcer needs. Only the API
-server's word that the binding is missing disables the enforcer. An error never does.
+server's word that the binding is missing disables the enforcer. An error never does. An uninstall deletes
+the binding too, but then also the permission to ask again, so the running pods stay isolated.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 
 from weaveipam.config.cluster_facts import ENFORCE_BINDING
 from weaveipam.daemon.kubernetes.policies.compiler import Compiler
-from weaveipam.kube.client import BINDINGS, Client, ForbiddenError, Object
+from weaveipam.errors import ConfigError
+from weaveipam.kube.client import BINDINGS, ApiError, Client, ForbiddenError, Object
 from weaveipam.kube.informer import Key
 from weaveipam.kube.policies import POLICIES
 from weaveipam.kube.reflector import Reflector
@@ -22,6 +25,8 @@ from weaveipam.system.tasks import first_of
 
 RETRY_S = 60.0
 """Seconds between two attempts to restore the rules that were omitted because of a limit."""
+CONFIRM_S = 5.0
+"""Seconds after which the daemon asks whether the binding is still missing."""
 
 
 class _Binding:
@@ -59,13 +64,15 @@ class PolicyWatch:
         self._switch = Reflector(watch, self._binding, self._note_change)
         self._policies = Reflector(Watch(client, POLICIES), self, self._note_change)
         self._was_enabled = was_enabled
+        self._is_running = bool(was_enabled)
+        """Whether the policies are watched, which continues until the binding's deletion is confirmed."""
         self.revision = 0
         """Changes with the policies."""
 
     @property
     def is_enabled(self) -> bool:
-        """Whether the binding existed when the daemon last saw it."""
-        return self._binding.exists
+        """Whether the binding exists, as far as the daemon is certain."""
+        return self._binding.exists or self._is_running
 
     @property
     def is_known(self) -> bool:
@@ -93,7 +100,8 @@ class PolicyWatch:
         """
 
         def late() -> list[Reflector]:
-            return [it for it in self.reflectors if it.stale_since is not None and it.failed_at < contact_at]
+            stale = (it for it in self.reflectors if it.stale_since is not None and it.failed_at < contact_at)
+            return [it for it in stale if it.error or not it.has_listed]
 
         if not late():
             return True
@@ -107,21 +115,34 @@ class PolicyWatch:
             group.create_task(self._switch.run())
             while True:
                 await self._signal.wait_for(lambda: self.is_enabled)
-                await first_of(self._policies.run(), self._wait_for_restart())
-                if not self.is_enabled:
-                    self._policies = Reflector(self._policies.watch, self, self._note_change)
-                    self._was_enabled = False
-                    for key in self.keys():
-                        self.put(key, None)
-                    self._changed()
+                self._is_running = True
+                await first_of(self._watch_policies(), self._wait_until_disabled())
+                self._policies = Reflector(self._policies.watch, self, self._note_change)
+                self._is_running = self._was_enabled = False
+                for key in self.keys():
+                    self.put(key, None)
+                self._changed()
 
-    async def _wait_for_restart(self) -> None:
-        """Returns when the enforcer is disabled, or when a new list may restore omitted rules."""
-        await self._signal.wait_for(lambda: self._policies.stale_since is None or not self.is_enabled)
+    async def _watch_policies(self) -> None:
+        while True:
+            await first_of(self._policies.run(), self._wait_for_room())
+
+    async def _wait_for_room(self) -> None:
+        """Returns when a new list may restore omitted rules."""
+        await self._signal.wait_for(lambda: self._policies.stale_since is None)
         listed = self.revision
-        while not await self._signal.wait_for(lambda: not self.is_enabled, RETRY_S):
-            if self._compiler.store.omitted and self.revision != listed:
-                return
+        await self._signal.wait_for(lambda: self._compiler.store.omitted and self.revision != listed)
+        await asyncio.sleep(RETRY_S)
+
+    async def _wait_until_disabled(self) -> None:
+        watch = self._switch.watch
+        while True:
+            await self._signal.wait_for(lambda: not self._binding.exists)
+            await asyncio.sleep(CONFIRM_S)
+            with suppress(ApiError, ConfigError):
+                pages = watch.client.small_pages(watch.kind, watch.namespace, fields=watch.fields)
+                if not ([item async for page in pages for item in page.items] or self._binding.exists):
+                    return
 
     def _note_change(self) -> None:
         self._signal.notify()

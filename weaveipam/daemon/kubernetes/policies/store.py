@@ -56,9 +56,12 @@ class PolicyStore:
     def put(self, key: Key, spec: Object | None) -> None:
         """Stores a policy, or deletes it if `spec` is None. It may be merged into `REMAINDER` instead."""
         namespace, name = key
+        whole = None if spec is None else Policy.parse(spec)
+        if whole is not None and whole == self.of_namespace(namespace).get(name):
+            return  # it keeps its place, even if others have filled the store since
         if name != REMAINDER or namespace not in self._overflowing:
             self._remove(key)
-        if spec is None:
+        if spec is None or whole is None:
             return
         stripped = {
             "podSelector": spec.get("podSelector"),
@@ -66,10 +69,12 @@ class PolicyStore:
             _OMITTED: True,
         }
         # The rules may use only half of a limit, which leaves room for the selectors of further policies.
-        for candidate, share in ((spec, 0.5), (stripped, 1)):
-            if self._fits(namespace, policy := Policy.parse(candidate), share):
-                self._add(key, policy, is_omitted=_OMITTED in candidate)
-                return
+        if self._fits(namespace, whole, 0.5):
+            self._add(key, whole, is_omitted=False)
+            return
+        if self._fits(namespace, policy := Policy.parse(stripped), 1):
+            self._add(key, policy, is_omitted=True)
+            return
         self._overflowing.add(namespace)
         types = set(spec["policyTypes"])
         if remainder := self._remove((namespace, REMAINDER)):

@@ -758,9 +758,9 @@ rules:
       - inclusterprefixpools/finalizers
       - globalinclusterprefixpools/finalizers
     verbs: [update]
-  # To skip the claims of paused Clusters.
+  # To skip the claims of paused Clusters, and to keep the addresses of Machines that still run.
   - apiGroups: [cluster.x-k8s.io]
-    resources: [clusters]
+    resources: [clusters, machines]
     verbs: [list, watch]
   # To read the namespace annotation that selects an address space.
   - apiGroups: [""]
@@ -774,6 +774,7 @@ rules:
     resources: [customresourcedefinitions]
     resourceNames:
       - clusters.cluster.x-k8s.io
+      - machines.cluster.x-k8s.io
       - ipaddressclaims.ipam.cluster.x-k8s.io
       - inclusterippools.ipam.cluster.x-k8s.io
       - globalinclusterippools.ipam.cluster.x-k8s.io

@@ -447,9 +447,9 @@ rules:
   - apiGroups: [ipam.metal3.io, ipam.cluster.x-k8s.io]
     resources: [ippools/finalizers, ipclaims/finalizers, ipaddressclaims/finalizers]
     verbs: [update]
-  # To skip the claims of paused Clusters.
+  # To skip the claims of paused Clusters, and to keep the addresses of Machines that still run.
   - apiGroups: [cluster.x-k8s.io]
-    resources: [clusters]
+    resources: [clusters, machines]
     verbs: [list, watch]
   # To read the namespace annotation that selects an address space.
   - apiGroups: [""]
@@ -463,6 +463,7 @@ rules:
     resources: [customresourcedefinitions]
     resourceNames:
       - clusters.cluster.x-k8s.io
+      - machines.cluster.x-k8s.io
       - ipaddressclaims.ipam.cluster.x-k8s.io
       - ippools.ipam.metal3.io
       - ipclaims.ipam.metal3.io

@@ -42,6 +42,12 @@ def definitions(*versions: str) -> list[dict[str, Any]]:
     ]
 
 
+def machine_definition(*versions: str) -> dict[str, Any]:
+    """Returns the CRD for Machine, of which the controller reads only the metadata."""
+    kind = Kind("machines", "cluster.x-k8s.io", name="Machine")
+    return _build_crd(kind, {version: {"spec": {"type": "object"}} for version in versions})
+
+
 def _cluster_schema() -> dict[str, Any]:
     return {"spec": {"type": "object", "properties": {"paused": {"type": "boolean"}}}}
 

@@ -17,8 +17,8 @@ from simulations.testbeds.installation import apply
 from simulations.testbeds.waiting import async_wait_until
 from support.machine_claims import ClaimCluster, install_claims, serving_claims
 from weaveipam.controller.machine_claims.cluster_api import ADDRESSES, CLAIMS, GROUP
-from weaveipam.controller.machine_claims.contract import MOVED
-from weaveipam.controller.machine_claims.controller import CLUSTERS
+from weaveipam.controller.machine_claims.contract import CLUSTER_LABEL, MOVED
+from weaveipam.controller.machine_claims.controller import CLUSTERS, MACHINES
 from weaveipam.controller.machine_claims.restores import ASSIGNED, RESTORE_S, RESTORED_BY
 from weaveipam.controller.manager import POLL_MAX_S
 from weaveipam.core.protocol.values import MANAGED_BY_LABEL
@@ -357,6 +357,34 @@ async def blocks(cluster: ClaimCluster) -> None:
     await cluster.delete(PREFIX_POOLS, "blocks")
 
 
+async def foreground_deletion(cluster: ClaimCluster) -> None:
+    """The claim goes, but its address stays until the Machine has gone, even across a restart."""
+    await pool(cluster, "lan", addresses=["10.1.0.1-10.1.0.2"])
+    await cluster.make(CLUSTERS, "prod", {"paused": False})
+    for name in ("old", "unrelated"):
+        await cluster.make(MACHINES, name, {}, labels={CLUSTER_LABEL: "prod"})
+    await claim(cluster, "nic", "lan", clusterName="prod")
+    assert "10.1.0.1" == await served(cluster, "nic")
+    path = MACHINES.path(cluster.namespace, "old")
+    await cluster.client._call("DELETE", path, {"propagationPolicy": "Foreground"})
+    await cluster.settle()
+    await cluster.client.delete(ADDRESSES, "nic", cluster.namespace)  # as the garbage collector does
+    await cluster.delete(CLAIMS, "nic")
+    assert not (await cluster.item(ADDRESSES, "nic"))["metadata"].get("ownerReferences")
+
+    await cluster.stop()
+    cluster.start()
+    await claim(cluster, "other", "lan")
+    assert "10.1.0.2" == await served(cluster, "other")
+    await claim(cluster, "nic", "lan")
+    assert "until Machine old has gone" in await refused(cluster, "nic", "AllocationFailed")
+    await cluster.change(MACHINES, "old", metadata={"finalizers": None})
+    assert "10.1.0.1" == await served(cluster, "nic")
+    await cluster.delete(CLAIMS, "nic", "other")
+    for kind, name in ((POOLS, "lan"), (MACHINES, "unrelated"), (CLUSTERS, "prod")):
+        await cluster.delete(kind, name)
+
+
 async def restarts(cluster: ClaimCluster) -> None:
     """However often the controller stops in the middle of its work, all claims get addresses of their own."""
     await pool(cluster, "lan", addresses=["10.1.0.0/24"])
@@ -628,6 +656,7 @@ SCENES = (
     held_by_machine,
     wrong_pools,
     blocks,
+    foreground_deletion,
     restarts,
     lost_store,
     objects_of_others,

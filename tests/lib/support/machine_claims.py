@@ -9,7 +9,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppres
 from pathlib import Path
 from typing import Any
 
-from simulations.testbeds.cluster_api import definitions
+from simulations.testbeds.cluster_api import definitions, machine_definition
 from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.installation import apply, define, install_controller
 from simulations.testbeds.waiting import async_wait_until
@@ -221,7 +221,7 @@ async def install_claims(kubeconfig: Path, own: Path, manifest: str) -> Path:
     async with Client(from_kubeconfig([kubeconfig])) as admin:
         own.write_text(await install_controller(admin, DEPLOY / "kubernetes", text))  # noqa: ASYNC240 - short
         await apply(admin, DEPLOY / "claims" / manifest)
-        await define(admin, *definitions("v1beta2", "v1beta1"))
+        await define(admin, *definitions("v1beta2", "v1beta1"), machine_definition("v1beta2"))
     return own
 
 

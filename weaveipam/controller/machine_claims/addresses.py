@@ -13,6 +13,7 @@ cluster. With a global pool, the original stays in that cluster as a *leftover*.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
@@ -23,6 +24,7 @@ from weaveipam.controller.machine_claims.claim_queue import Claimant
 from weaveipam.controller.machine_claims.contract import ClaimFormat, PoolFormat, key_for
 from weaveipam.controller.machine_claims.pools import ClaimPool, ClaimPools, UsedAddress
 from weaveipam.controller.machine_claims.refusals import taken_message
+from weaveipam.controller.machine_claims.running_machines import KEPT_FOR, is_kept
 from weaveipam.controller.manager import Controller
 from weaveipam.kube.client import ExistsError, NotFoundError, Object
 from weaveipam.kube.events import Event
@@ -305,7 +307,8 @@ class AddressReconciler:
         """
         metadata = item["metadata"]
         has_finalizer = form.address_finalizers[self.form.name] in (metadata.get("finalizers") or ())
-        return has_finalizer and bool(metadata.get("ownerReferences") or "deletionTimestamp" in metadata)
+        had_claim = metadata.get("ownerReferences") or "deletionTimestamp" in metadata or is_kept(item)
+        return has_finalizer and bool(had_claim)
 
     def is_leftover(self, item: Object) -> bool:
         """
@@ -330,6 +333,11 @@ class AddressReconciler:
             finalizer = self._entries[key_of(item)].pool.form.address_finalizers[self.form.name]
             with suppress(NotFoundError):
                 await self.informer.write_finalizer(item, finalizer, present=False)
+
+    async def keep_for(self, item: Object, machines: Sequence[str]) -> Object:
+        """Marks an address object as kept for some Machines, and removes the owners that wait for it."""
+        metadata = {"ownerReferences": None, "annotations": {KEPT_FOR: ",".join(machines)}}
+        return self._index_written(await self.informer.patch(item, {"metadata": metadata}))
 
     async def delete(self, item: Object, form: PoolFormat) -> bool:
         """Deletes an address object. Returns False if another controller's finalizer still keeps it."""

@@ -19,6 +19,7 @@ from weaveipam.controller.machine_claims.contract import ClaimFormat, claim_for
 from weaveipam.controller.machine_claims.pool_objects import PoolReconciler
 from weaveipam.controller.machine_claims.pools import ClaimPool, ClaimPools
 from weaveipam.controller.machine_claims.reconciler import ClaimReconciler, cluster_topic
+from weaveipam.controller.machine_claims.running_machines import machine_topic, strip_machine
 from weaveipam.controller.manager import Controller, Manager
 from weaveipam.controller.pools.reserved_addresses import ReservedAddresses
 from weaveipam.controller.shared_kinds import ALL_NAMESPACES
@@ -31,6 +32,7 @@ UNBLOCK_S = 5.0
 """Seconds between retries of addresses that were in use by something other than a claim, such as a pod."""
 
 CLUSTERS = Kind("clusters", "cluster.x-k8s.io", "v1beta2", "Cluster")
+MACHINES = Kind("machines", "cluster.x-k8s.io", "v1beta2", "Machine")
 CLUSTER_VERSIONS = ("v1beta2", "v1beta1")
 POOLS = (*cluster_api.POOLS, metal3.Metal3Pool())
 
@@ -47,14 +49,15 @@ def register(manager: Manager, separation: address_spaces.Separation = "shared")
 
 async def _find_installed_kinds(client: Reader) -> dict[Kind, Kind]:
     """
-    Returns the installed claim, pool and Cluster kinds, each mapped to the version to use.
+    Returns the installed claim, pool, Cluster and Machine kinds, each mapped to the version to use.
 
     The result is empty unless at least one claim kind and one pool kind are installed.
     """
     wanted = {cluster_api.CLAIMS: cluster_api.VERSIONS, metal3.CLAIMS: (metal3.VERSION,)}
     claims = await installed_kinds(client, wanted)
     pools = claims and await installed_kinds(client, {form.kind: (form.kind.version,) for form in POOLS})
-    return pools and claims | pools | await installed_kinds(client, {CLUSTERS: CLUSTER_VERSIONS})
+    owners = dict.fromkeys((CLUSTERS, MACHINES), CLUSTER_VERSIONS)
+    return pools and claims | pools | await installed_kinds(client, owners)
 
 
 class MachineClaims:
@@ -75,6 +78,7 @@ class MachineClaims:
             claim_forms.append(metal3.Metal3Claims())
         pool_forms = [form for form in POOLS if form.kind in kinds]
         clusters = controller.informer(Source(kinds[CLUSTERS], _strip_cluster)) if CLUSTERS in kinds else None
+        machines = controller.informer(Source(kinds[MACHINES], strip_machine)) if MACHINES in kinds else None
         self._namespaces = controller.informer(ALL_NAMESPACES)
         self._controller = controller
         self._separation = separation
@@ -93,7 +97,12 @@ class MachineClaims:
         }
         self._claims = {
             name: ClaimReconciler(
-                controller, addresses, pools, allocations, clusters.objects if clusters else {}
+                controller,
+                addresses,
+                pools,
+                allocations,
+                clusters.objects if clusters else {},
+                machines.objects if machines else {},
             )
             for name, addresses in self._addresses.items()
         }
@@ -101,6 +110,8 @@ class MachineClaims:
         controller.watch(self._namespaces, self._namespace_changed)
         if clusters:
             controller.watch(clusters, lambda key: self._wake(cluster_topic(*key)))
+        if machines:
+            controller.watch(machines, lambda key: self._wake(machine_topic(*key)))
         controller.every(UNBLOCK_S, self._unblock)
         controller.every(RESYNC_S, self._resync)
 

@@ -42,6 +42,13 @@ from weaveipam.controller.machine_claims.restores import (
     recorded_address_of,
 )
 from weaveipam.controller.machine_claims.restricted import restriction_warning
+from weaveipam.controller.machine_claims.running_machines import (
+    FOREGROUND,
+    is_kept,
+    machine_topic,
+    machines_before,
+    remaining_machine,
+)
 from weaveipam.controller.manager import Controller
 from weaveipam.controller.shared_kinds import ALL_NAMESPACES
 from weaveipam.kube.client import ForbiddenError, InvalidError, NotFoundError, Object
@@ -72,7 +79,7 @@ _RETRY_S = {
 _NO_POOL = (ClaimProblem.POOL_MISSING, ClaimProblem.POOL_NOT_READY)
 _KEEPS_TURN = (ClaimProblem.EXHAUSTED, ClaimProblem.FAILED)
 """The problems with which a claim keeps its position in the pool's queue."""
-_KUBERNETES_FINALIZERS = ("foregroundDeletion", "orphan")
+_KUBERNETES_FINALIZERS = (FOREGROUND, "orphan")
 """Kubernetes' own finalizers. They wait for the address object, so its deletion must not wait for them."""
 _REST_IS_RESERVED = (
     "a WeaveReservation or an overlapping pool reserves the rest, or that pool is disabled. Add addresses to "
@@ -91,7 +98,7 @@ class ClaimReconciler:
     """
     Reconciles the claims of one contract.
 
-    `clusters` contains the Cluster API Clusters, which can be paused.
+    `clusters` contains the Cluster API Clusters, which can be paused, and `machines` their Machines.
     """
 
     def __init__(
@@ -101,6 +108,7 @@ class ClaimReconciler:
         pools: ClaimPools,
         allocations: DaemonAllocations,
         clusters: Mapping[Key, Object],
+        machines: Mapping[Key, Object],
     ) -> None:
         self._form = addresses.form
         self._claims = controller.informer(Source(self._form.claims))
@@ -110,6 +118,7 @@ class ClaimReconciler:
         self._pools = pools
         self._allocations = allocations
         self._clusters = clusters
+        self._machines = machines
         self._namespaces = controller.informer(ALL_NAMESPACES).objects
         self._without_pool_since: dict[Claimant, float] = {}
         """For each claim whose pool is missing or not ready, when that was first noticed."""
@@ -226,7 +235,9 @@ class ClaimReconciler:
         if paused := await self._check_paused(claim, pool):
             self._pools.leave(claimant)
             return paused
-        if failure := await self._drop_outdated_leftover(claim, pool):
+        if failure := await self._drop_kept_address(claimant.key) or await self._drop_outdated_leftover(
+            claim, pool
+        ):
             return await self._fail(claimant, claim, failure)
         if address := self._addresses.of(claimant.key):
             self._pools.leave(claimant)
@@ -253,6 +264,19 @@ class ClaimReconciler:
         ip = self._addresses.ip_of(address)
         if warning := restriction_warning(claim, ip, pool.network, self._manager.pools, labels):
             await self._manager.recorder.record(self._form.claims, claim, warning)
+
+    async def _drop_kept_address(self, key: Key) -> ClaimFailure | None:
+        """Releases the address that has outlived an earlier claim with this name, or returns why it stays."""
+        item = self._addresses.of(key)
+        if item is None or not is_kept(item):
+            return None
+        if machine := remaining_machine(item, self._machines):
+            message = f"an earlier claim with this name keeps its address until Machine {machine[1]} has gone"
+            return ClaimFailure(ClaimProblem.NAME_TAKEN, message, [machine_topic(*machine)])
+        pool = self._pools.find(self._form.pool_of(item))
+        if pool is None or not await self._release_address(key, pool):
+            raise RetryError
+        return None
 
     async def _drop_outdated_leftover(self, claim: Object, pool: ClaimPool) -> ClaimFailure | None:
         """
@@ -470,10 +494,20 @@ class ClaimReconciler:
             left_s = pool.settings.grace_s - (self._clock.wall() - deleted_at).total_seconds()
             if left_s > 0:
                 return Result(left_s, [pool.topic])
-        if await self._release_address(key_of(claim), pool):
+        if await self._keep_address(claim) or await self._release_address(key_of(claim), pool):
             with suppress(NotFoundError):
                 await self._claims.write_finalizer(claim, our_finalizer, present=False)
         return DONE
+
+    async def _keep_address(self, claim: Object) -> bool:
+        """Lets a deleted claim's address object outlive it if a machine may still run, and returns if so."""
+        if (item := self._addresses.of(key_of(claim))) is None:
+            return False
+        if not is_kept(item) and (
+            names := machines_before(claim, self._form.cluster_of(claim), self._machines)
+        ):
+            item = await self._addresses.keep_for(item, names)
+        return is_kept(item)
 
     def _outliving_cluster(self, claim: Object, pool: ClaimPool) -> Key | None:
         """
@@ -486,7 +520,7 @@ class ClaimReconciler:
             return None
         name = self._form.cluster_of(claim) or (pool.form.cluster_of(pool.item) if pool.item else "")
         cluster = self._clusters.get((namespace, name))
-        if cluster is None or "foregroundDeletion" in cluster["metadata"]["finalizers"]:
+        if cluster is None or FOREGROUND in cluster["metadata"]["finalizers"]:
             return None
         return (namespace, name) if self._addresses.of(key_of(claim)) else None
 
@@ -518,6 +552,8 @@ class ClaimReconciler:
             return DONE
         pool = None
         if item is not None:
+            if is_kept(item) and (machine := remaining_machine(item, self._machines)):
+                return Result(wait_for=[machine_topic(*machine)])
             pool = self._pools.find(self._form.pool_of(item))
             if pool is None or not self._addresses.is_own(item, pool.form):
                 return DONE  # the object was created manually, or is being restored from a backup

@@ -26,7 +26,8 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
-from typing import TypeAlias
+from enum import Enum, auto
+from typing import NamedTuple, TypeAlias
 
 from ring.ring import Peer
 from weaveipam.core.decisions.acceptor import Acceptor, AcceptorState
@@ -64,19 +65,25 @@ RetryableRequest: TypeAlias = Allocate | Change | GetPools
 """The requests that specify how long they may wait, and whose outcome a missed decision can change."""
 
 
-@dataclass(slots=True)
-class _HeldRequest:
-    """A request whose response may have to wait for the electors."""
+class _State(Enum):
+    """What this daemon knows about a held response."""
 
-    request: RetryableRequest
-    deadline: float
-    state_at_arrival: AcceptorState
-    response: Response | None = None
-    """The provisional response, or None while the request is still being processed."""
-    config: ClusterConfig | None = None
-    """The configuration on which `response` is based."""
-    needs_vote: bool = False
-    """Whether the request is a change that was tried before this daemon could take part in decisions."""
+    ASKING = auto()
+    """Too few electors have replied to tell whether it has missed a decision."""
+    BEHIND = auto()
+    """An elector knows a later decision."""
+    CANNOT_VOTE = auto()
+    """The request is a change, and this daemon does not take part in decisions yet."""
+    OUTDATED = auto()
+    """The daemon has received a decision since, or can vote now, so the request must be tried again."""
+    CONFIRMED = auto()
+    """The daemon knew every decision that the client may have known, so the response can be sent."""
+
+
+@dataclass(slots=True)
+class _Poll:
+    """What the electors have replied since a request arrived."""
+
     question: int = 0
     """The number of the first question sent after the request arrived, or 0 if none has been sent yet."""
     timeout_at: float = math.inf
@@ -85,6 +92,34 @@ class _HeldRequest:
     """The number of the last decision that each elector had accepted when it replied."""
     decided: int = 0
     """The number of the last decision that any of these electors knew to be complete."""
+
+
+class _Call(NamedTuple):
+    """A client's request, through all its attempts."""
+
+    request: RetryableRequest
+    deadline: float
+    state_at_arrival: AcceptorState
+    poll: _Poll
+
+
+class _Unanswered(NamedTuple):
+    """A request that is waiting for addresses or for a decision, and so has no response yet."""
+
+    call: _Call
+    config: ClusterConfig
+    """The configuration of its last attempt."""
+
+
+class _Held(NamedTuple):
+    """A request with a provisional response. `CatchUp._state_of` returns its `_State`."""
+
+    call: _Call
+    config: ClusterConfig
+    """The configuration on which `response` is based."""
+    response: Response
+    needs_vote: bool
+    """Whether the request is a change that was tried before this daemon could take part in decisions."""
 
     @property
     def is_success(self) -> bool:
@@ -117,14 +152,10 @@ class CatchUp:
         self._local = local
         self._membership = membership
         self._attempt = attempt
-        self._held: dict[int, _HeldRequest] = {}
+        self._held: dict[int, _Held] = {}
         """The requests whose response is being held back, by request ID."""
-        self._unanswered: dict[int, _HeldRequest] = {}
-        """
-        The requests that have no response yet, by request ID.
-
-        They are waiting for addresses or for a decision. `hold_reply` checks their response when it is ready.
-        """
+        self._unanswered: dict[int, _Unanswered] = {}
+        """The requests whose response `hold_reply` checks when it is ready, by request ID."""
         self._question = process >> 2
         """The number of the last question. The shift leaves room to count up within 64 bits."""
         self._due_at = math.inf
@@ -143,31 +174,31 @@ class CatchUp:
         )
         if is_allocated or (request.wait_s <= 0 and not isinstance(request, Change)):
             return steps  # the fast path, which most requests take
-        return self._filter_reply(request_id, _HeldRequest(request, now + request.wait_s, state), steps)
+        return self._filter_reply(request_id, _Call(request, now + request.wait_s, state, _Poll()), steps)
 
     def hold_reply(self, reply: Reply) -> bool:
         """Returns whether a delayed `Reply` must wait for the electors. If so, do not send it."""
-        held = self._unanswered.pop(reply.request_id, None)
-        if held is None:
+        if reply.request_id not in self._unanswered:
             return False
-        if isinstance(held.request, Change):
+        call, config_at_attempt = self._unanswered.pop(reply.request_id)
+        if isinstance(call.request, Change):
             # If this member has just made the decision itself, it has heard from a quorum and is up to date.
             # A decision that it learned from another member may already be outdated, unless this member has
             # led a ballot for that decision too.
             config = self._acceptor.state.config
-            is_own = config is self._acceptor.proposed and config is not held.config
-            if is_own or self._has_led_ballot_since(held) or isinstance(reply.response, Refusal):
+            is_own = config is self._acceptor.proposed and config is not config_at_attempt
+            if is_own or self._has_led_ballot_since(call) or isinstance(reply.response, Refusal):
                 return False
-        return self._hold_back(reply.request_id, held, reply.response)
+        return self._hold_back(reply.request_id, call, reply.response)
 
-    def _has_led_ballot_since(self, held: _HeldRequest) -> bool:
+    def _has_led_ballot_since(self, call: _Call) -> bool:
         """
         Returns whether a quorum has promised this member a ballot that began after a request had arrived.
 
         The ballot's decision must be complete. No later decision existed when the quorum promised, so this
         member then knows every decision that the client may have known.
         """
-        before, (number, ballot_round) = held.state_at_arrival, self._acceptor.led_ballot
+        before, (number, ballot_round) = call.state_at_arrival, self._acceptor.led_ballot
         promised_round = 0 if before.promised is None else before.promised.round
         began_later = (number, ballot_round) > (before.config.number + 1, promised_round)
         return began_later and number <= self._acceptor.state.config.number
@@ -179,13 +210,19 @@ class CatchUp:
 
     def release(self, release: Release) -> list[Reply]:
         """Stops holding the requests for a key that is being released, so that no retry allocates it."""
-        request_ids_of_key = [
-            request_id
-            for request_id, held in (*self._held.items(), *self._unanswered.items())
-            if isinstance(held.request, Allocate)
-            and (held.request.network, held.request.key) == (release.network, release.key)
-        ]
-        return self._end(request_ids_of_key)
+        requests = {
+            request_id: it.call.request
+            for table in (self._held, self._unanswered)
+            for request_id, it in table.items()
+        }
+        return self._end(
+            [
+                request_id
+                for request_id, request in requests.items()
+                if isinstance(request, Allocate)
+                and (request.network, request.key) == (release.network, release.key)
+            ]
+        )
 
     def end(self) -> list[Reply]:
         """Returns the provisional responses of all held requests, because this node is stopping."""
@@ -195,57 +232,59 @@ class CatchUp:
         """Forgets the requests, and returns their held responses. An unconfirmed success becomes an error."""
         steps: list[Reply] = []
         for request_id in request_ids:
-            held = self._held.get(request_id)
-            if held is not None and held.response is not None:
-                is_current = held.config is self._acceptor.state.config and self._is_current(held)
+            if (held := self._held.get(request_id)) is not None:
+                is_current = self._state_of(held) is _State.CONFIRMED
                 is_unconfirmed = held.is_success and not is_current
-                steps.append(Reply(request_id, self._unconfirmed(held) if is_unconfirmed else held.response))
+                steps.append(
+                    Reply(request_id, self._unconfirmed(held.call.poll) if is_unconfirmed else held.response)
+                )
             self.cancel(request_id)
         return steps
 
-    def _unconfirmed(self, held: _HeldRequest) -> Refusal:
-        silent = [peer.name for peer in self._acceptor.state.config.electors if peer not in held.accepted]
+    def _unconfirmed(self, poll: _Poll) -> Refusal:
+        silent = [peer.name for peer in self._acceptor.state.config.electors if peer not in poll.accepted]
         detail = _UNCONFIRMED.format(silent=f" (no response from {listed(silent)})" if silent else "")
         return Refusal(Reason.NOT_READY, detail)
 
-    def _filter_reply(self, request_id: int, held: _HeldRequest, steps: list[Step]) -> list[Step]:
+    def _filter_reply(self, request_id: int, call: _Call, steps: list[Step]) -> list[Step]:
         """Returns the steps of an attempt, without the request's `Reply` if that has to wait."""
         for step in steps:
             if isinstance(step, Reply) and step.request_id == request_id:
-                is_held = self._hold_back(request_id, held, step.response)
+                is_held = self._hold_back(request_id, call, step.response)
                 return [other for other in steps if other is not step] if is_held else steps
-        if not isinstance(held.request, GetPools):
-            held.response, held.config = None, self._acceptor.state.config
-            self._unanswered[request_id] = held
+        if not isinstance(call.request, GetPools):
+            self._unanswered[request_id] = _Unanswered(call, self._acceptor.state.config)
         return steps
 
-    def _hold_back(self, request_id: int, held: _HeldRequest, response: Response) -> bool:
+    def _hold_back(self, request_id: int, call: _Call, response: Response) -> bool:
         """Holds a response back if a missed decision could change it, and returns whether it was held."""
-        readiness = self._local.readiness
-        if isinstance(held.request, Allocate) and (
-            not isinstance(response, Refusal)
-            or response.reason in _FINAL_REASONS
-            or why_malformed(held.request)
+        readiness, state, request = self._local.readiness, self._acceptor.state, call.request
+        if isinstance(request, Allocate) and (
+            not isinstance(response, Refusal) or response.reason in _FINAL_REASONS or why_malformed(request)
         ):
             return False
-        held.needs_vote = isinstance(held.request, Change) and not readiness.voting
-        held.response, held.config = response, self._acceptor.state.config
+        held = _Held(call, state.config, response, isinstance(request, Change) and not readiness.voting)
         is_full = len(self._held) >= self._local.settings.pending_max
-        may_wait = readiness.serving and not is_full and held.request.wait_s > 0
-        if not (may_wait or held.is_success) or self._is_current(held):
+        may_wait = readiness.serving and not is_full and request.wait_s > 0
+        if not (may_wait or held.is_success):
+            return False
+        call.poll.accepted.setdefault(state.me, state.accepted_number)
+        if self._state_of(held) is _State.CONFIRMED:
             return False
         self._held[request_id], self._due_at = held, -math.inf
         return True
 
-    def _is_current(self, held: _HeldRequest) -> bool:
-        """Returns whether this daemon knows every decision that the client may have known when it asked."""
-        state = self._acceptor.state
-        own_number = held.accepted.setdefault(state.me, state.accepted_number)
-        if held.needs_vote or max(own_number, held.decided) > state.config.number:
-            return False
-        return RULES.is_majority(
-            state.electors, [peer for peer, number in held.accepted.items() if number <= state.config.number]
-        )
+    def _state_of(self, held: _Held) -> _State:
+        state, poll = self._acceptor.state, held.call.poll
+        if held.config is not state.config or (held.needs_vote and self._local.readiness.voting):
+            return _State.OUTDATED
+        if poll.decided > state.config.number:
+            return _State.BEHIND
+        if held.needs_vote:
+            return _State.CANNOT_VOTE
+        agreeing = [peer for peer, number in poll.accepted.items() if number <= state.config.number]
+        has_quorum = state.me in agreeing and RULES.is_majority(state.electors, agreeing)
+        return _State.CONFIRMED if has_quorum else _State.ASKING
 
     # Electors
 
@@ -261,11 +300,11 @@ class CatchUp:
         decided = max((number for number in numbers if number < MAX_DECISION), default=0)
         sums = (message.number + message.voted for message in messages if isinstance(message, ConfigSummary))
         accepted = max((decided, *sums))
-        config = self._acceptor.state.config
         for held in self._held.values():
-            if 0 < held.question <= question and sender not in held.accepted:
-                held.accepted[sender], held.decided = accepted, max(held.decided, decided)
-            elif held.config is config and not (held.needs_vote and self._local.readiness.voting):
+            poll = held.call.poll
+            if 0 < poll.question <= question and sender not in poll.accepted:
+                poll.accepted[sender], poll.decided = accepted, max(poll.decided, decided)
+            elif self._state_of(held) is not _State.OUTDATED:
                 continue
             self._due_at = -math.inf
 
@@ -281,43 +320,39 @@ class CatchUp:
         steps: list[Step] = []
         for request_id, held in list(self._held.items()):
             steps += self._advance(request_id, held, now)
-        unasked = [held for held in self._held.values() if not held.question]
+        unasked = [held.call.poll for held in self._held.values() if not held.call.poll.question]
         if unasked or (self._held and self._repeat_at <= now):
             self._question += 1
             self._repeat_at = now + self._local.settings.repeat_s + round_trip_s
             timeout_at = now + self._quorum_timeout_s() + 2 * round_trip_s
-            for held in unasked:
-                held.question, held.timeout_at = self._question, timeout_at
+            for poll in unasked:
+                poll.question, poll.timeout_at = self._question, timeout_at
             steps += self._query_electors()
         self._due_at = (
             min(self._repeat_at, *map(self._wait_ends_at, self._held.values())) if self._held else math.inf
         )
         return steps
 
-    def _advance(self, request_id: int, held: _HeldRequest, now: float) -> Sequence[Step]:
-        """Retries a held request if the configuration has changed, or responds once its wait is over."""
-        config = self._acceptor.state.config
-        if held.config is not config or (held.needs_vote and self._local.readiness.voting):
+    def _advance(self, request_id: int, held: _Held, now: float) -> Sequence[Step]:
+        """Retries a held request if its response is outdated, or responds once its wait is over."""
+        call, state = held.call, self._state_of(held)
+        if state is _State.OUTDATED:
             del self._held[request_id]
-            request = replace(held.request, wait_s=max(0.0, held.deadline - now))
-            return self._filter_reply(request_id, held, self._attempt(request_id, request, now))
-        if now < self._wait_ends_at(held) and not self._is_current(held):
+            request = replace(call.request, wait_s=max(0.0, call.deadline - now))
+            return self._filter_reply(request_id, call, self._attempt(request_id, request, now))
+        if state is not _State.CONFIRMED and now < self._wait_ends_at(held):
             return []
-        if held.decided > config.number:
-            held.response = _BEHIND
+        if state is _State.BEHIND:
+            self._held[request_id] = held._replace(response=_BEHIND)
         return self._end([request_id])
 
-    def _wait_ends_at(self, held: _HeldRequest) -> float:
-        """
-        Returns when a request stops waiting for the electors.
-
-        A change whose success is unconfirmed waits at least until its deadline. Any other request waits that
-        long only if this daemon knows that it is behind, or cannot vote yet.
-        """
+    def _wait_ends_at(self, held: _Held) -> float:
+        """Returns when a request stops waiting for the electors."""
+        deadline, timeout_at = held.call.deadline, held.call.poll.timeout_at
         if held.is_success:
-            return max(held.deadline, held.timeout_at)
-        is_worth_waiting = held.needs_vote or held.decided > self._acceptor.state.config.number
-        return held.deadline if is_worth_waiting else min(held.deadline, held.timeout_at)
+            return max(deadline, timeout_at)
+        is_worth_waiting = self._state_of(held) in {_State.BEHIND, _State.CANNOT_VOTE}
+        return deadline if is_worth_waiting else min(deadline, timeout_at)
 
     def _quorum_timeout_s(self) -> float:
         """Returns how many seconds to wait for the electors, which is longer if a quorum seems reachable."""
@@ -331,7 +366,9 @@ class CatchUp:
         config, steps = self._acceptor.state.config, list[Step]()
         for elector in (peer for peer in config.electors if peer != self._local.me):
             member = as_identity(elector, self._membership)
-            accepted_numbers = [held.accepted.get(elector, MAX_DECISION) for held in self._held.values()]
+            accepted_numbers = [
+                it.call.poll.accepted.get(elector, MAX_DECISION) for it in self._held.values()
+            ]
             if member is not None and max(accepted_numbers) > config.number:
                 steps.append(SendMessage(member.endpoint, Decided(MAX_DECISION)))
                 steps.append(SendMessage(member.endpoint, PresenceQuery(self._question)))

@@ -6,7 +6,7 @@ import asyncio
 import socket
 import time
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, nullcontext, suppress
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -17,10 +17,11 @@ from aiohttp.test_utils import RawTestServer
 
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.waiting import async_wait_until
+from support.mutation import Mutation
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.effects import Report
 from weaveipam.daemon.kubernetes.pod_cache import DAEMON_LABEL, LAST_APPLIED, PAUSE_S, PodCache
-from weaveipam.daemon.kubernetes.pods import MIRROR_ANNOTATION, PodLookup
+from weaveipam.daemon.kubernetes.pods import MIRROR_ANNOTATION, Pod, PodLookup, encode_pods
 from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import NAMESPACES, PODS, Client, Kind, Object
 from weaveipam.kube.watch import Changes
@@ -129,6 +130,20 @@ async def test_an_outage_delays_only_unknown_pods(own_api_server: ApiServer) -> 
         finally:
             await asyncio.to_thread(own_api_server.start)
         await client.delete(PODS, "known", "default")
+
+
+@pytest.mark.parametrize("has_defect", [False, True], ids=["correct", "planted-defect"])
+async def test_a_stored_pod_yields_to_the_api_server(
+    any_kubeconfig: Path, tmp_path: Path, has_defect: bool
+) -> None:
+    """A pod that was deleted while the daemon was down is not found, even before the watch has started."""
+    file = tmp_path / "pods.json"
+    file.write_bytes(encode_pods([Pod("default", "deleted", "uid", {}, {}, (), False, False, "")], []))
+    defect = Mutation(PodCache.find, "error and pod is None and not self.is_synced", "pod is None")
+    async with Client(from_kubeconfig([any_kubeconfig])) as client:
+        with defect.applied() if has_defect else nullcontext():
+            found = await PodCache(client, "node-1", lambda _: None, PATIENCE_S, file).find("default", "deleted")
+    assert (found.pod is not None) == has_defect
 
 
 async def test_a_server_that_does_not_answer() -> None:

@@ -2,7 +2,7 @@
 The nftables table that accepts the tunnel's packets only from admitted addresses.
 
 A member's packet costs one lookup in a hash set, whatever the size of the cluster. The kernel also records
-two kinds of packets for `weaveipam.routing.check.tunnel_sources`, which decides whom to admit:
+two kinds of packets for `weaveipam.routing.check.tunnel_admission`, which decides whom to admit:
 
 - A *claim* is a packet from an address that is not admitted. Its inner MAC address names a member, but anyone
   can forge that.

@@ -1,0 +1,67 @@
+"""Whose packets the tunnel's filter lets through, in a real kernel."""
+
+from __future__ import annotations
+
+import socket
+from ipaddress import ip_address
+
+import pytest
+
+from simulations.testbeds.hosts.place import within
+from simulations.testbeds.hosts.segments import Segments
+from support.mutation import Mutation
+from support.patience import PATIENCE_S
+from weaveipam.routing.check.tunnel_admission import Admission
+from weaveipam.routing.model import TRACEROUTE_PORT
+from weaveipam.routing.pods import tunnel_filter
+from weaveipam.routing.pods.tunnel import TunnelPlan
+from weaveipam.routing.pods.tunnel_filter import NONCE_BYTES, FilterPlan, TunnelFilter
+
+pytestmark = pytest.mark.root
+
+TUNNEL = TunnelPlan(node=ip_address("172.30.0.1"), mtu=1450, vni=87, port=6785)
+PLAN = FilterPlan(TUNNEL, b"n" * NONCE_BYTES, drops=True)
+
+
+def datagram(ttl: int) -> bytes:
+    """Returns the VXLAN payload of a UDP packet to the traceroute port."""
+    vxlan, ethernet = bytes([8, 0, 0, 0, 0, 0, TUNNEL.vni, 0]), bytes(12) + b"\x08\x00"
+    header = bytes([0x45, 0, 0, 28, 0, 0, 0x40, 0, ttl, socket.IPPROTO_UDP]) + bytes(10)
+    return vxlan + ethernet + header + bytes(2) + TRACEROUTE_PORT.to_bytes(2) + bytes(4)
+
+
+def passes(sender: str, host: str) -> bool:
+    """Whether an ordinary packet arrives. A probe follows it, which must arrive in any case."""
+    with (
+        within(sender, lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM)) as client,
+        within(host, lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM)) as server,
+    ):
+        server.bind(("", TUNNEL.port))
+        server.settimeout(PATIENCE_S)
+        for ttl in (64, 1):
+            client.sendto(datagram(ttl), (str(TUNNEL.node), TUNNEL.port))
+        return server.recv(128) == datagram(64)
+
+
+def test_a_removed_member_can_send_only_probes(segments: Segments, host: str) -> None:
+    """Its address leaves the admitted set, and a packet that could reach a pod is no probe."""
+    sender, admission, table = segments.add("two", 0, 2), Admission(None, had_tunnel=False), TunnelFilter()
+    for members in ({}, {"two": TUNNEL.node + 1}, {}):
+        admission.set_owners(members)
+        within(host, lambda: table.apply(PLAN, admission.admitted(4), 0))
+        assert passes(sender, host) == bool(members)
+
+
+DEFECTS = {
+    "address-stays-admitted": Mutation(TunnelFilter.apply, "_elements(self._admitted - admitted)", "[]"),
+    "probe-has-any-ttl": Mutation(
+        tunnel_filter._is_probe, "bytes([0x40, 0, 1, socket.IPPROTO_UDP])", "bytes([0x40, 0])"
+    ),
+}
+
+
+@pytest.mark.parametrize("defect", DEFECTS.values(), ids=DEFECTS)
+def test_a_planted_defect_is_found(segments: Segments, host: str, defect: Mutation) -> None:
+    """The test above fails if the filter is wrong."""
+    with defect.applied(), pytest.raises(AssertionError):
+        test_a_removed_member_can_send_only_probes(segments, host)

@@ -32,9 +32,8 @@ to one member in one grant, at the cost of a less even distribution.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from functools import partial
 from random import Random
 
 from ring.address import Range, meeting, subtract, union
@@ -58,21 +57,17 @@ from weaveipam.core.protocol.values import Allocation, CoolingRange, RingId, Rin
 from weaveipam.core.state import sticky_names
 from weaveipam.core.state.grants import UNSOLICITED, grant_message
 from weaveipam.core.state.home_ranges import HomeRanges
-from weaveipam.core.state.last_resort import RESERVE_MAX
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, as_identity, is_present
 from weaveipam.core.state.node_blocks import block_of, block_size, ranges_of
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.rings import combine
-from weaveipam.core.transfer.boot_reserve import TOLERANCE
 from weaveipam.core.transfer.grant_contents import TransferredContents, adopt_allocation, take_contents
 from weaveipam.core.transfer.grant_selection import count_spare, select_block, take_donation, take_home_range
 from weaveipam.core.transfer.headroom import Headroom
+from weaveipam.core.transfer.last_resort_choice import Blocks, Case, choose
 from weaveipam.core.transfer.leave_plan import RangeBundle
 from weaveipam.core.transfer.peer_requests import PeerMessage
-
-REFILL_BLOCK_MIN = 8
-"""The smallest ordinary block from which a daemon with last-resort addresses grants a refill."""
 
 
 class Donor:
@@ -278,8 +273,8 @@ class Donor:
         self, pool_slice: PoolSlice, request: SpaceRequest, requester: Peer
     ) -> Range | None:
         """Selects free addresses for a peer's request, or returns None if this daemon has none to spare."""
-        local = self._local
-        pool_space, home = local.pools.spaces[pool_slice], self.home_ranges.of(pool_slice)
+        local, pools, last_resort = self._local, self._local.pools, self._local.last_resort
+        pool_space, home = pools.spaces[pool_slice], self.home_ranges.of(pool_slice)
         if request.need is Need.REFILL and request.within:  # the peer is prefetching its own home ranges
             return take_home_range(
                 pool_space, request.within, home, local.rings[request.ring], local.me, requester
@@ -287,65 +282,23 @@ class Donor:
         watermark = local.settings.watermark(pool_space.owned, pool_space.size)
         if request.need is Need.HEADROOM and self.headroom.is_for_other_nodes(pool_slice):
             return select_block(pool_space, home, pool_space.owned)
+        blocks = None
         if request.need is Need.HEADROOM and self.headroom.applies_to(pool_slice):
             theirs = [run.range for run in self.headroom.runs_in(pool_slice) if run.owner == requester]
             spare = count_spare(pool_space, sum(addresses.size for addresses in theirs), watermark)
-            select = partial(select_block, pool_space, most=spare, beside=theirs)
-            return self._select_headroom(pool_slice, select, may_give_up=request.is_last_resort)
-        avoid = self._ranges_to_keep(pool_slice, request)
-        return None if avoid is None else take_donation(pool_space, request, home, watermark, avoid)
-
-    def _ranges_to_keep(self, pool_slice: PoolSlice, request: SpaceRequest) -> Sequence[Range] | None:
-        """
-        Returns the last-resort ranges that a donation must avoid, after giving up those that it needs.
-
-        None means that a refill must be refused, because only fragments are free between those ranges.
-        """
-        last_resort, pools = self._local.last_resort, self._local.pools
-        space, ranges = pools.spaces[pool_slice].space, last_resort.of(pools, pool_slice)
-        is_exact = sum(addresses.size for addresses in request.within) == request.size
-        if is_exact or not ranges.both:
-            return ()
-        size = max(request.size, REFILL_BLOCK_MIN) if request.need.is_prefetch else request.size
-        if request.need is Need.FREE or space.lowest(size, request.within, ranges.both):
-            return ranges.both
-        if request.need is Need.COOLING:
-            if not last_resort.give_up(pools, pool_slice, request.size, request.within):
-                return ()  # only cooling addresses are left
-        elif request.is_last_resort and any(map(space.free_within, ranges.quarantined)):
-            last_resort.give_up(pools, pool_slice, request.size, request.within)
-        else:
-            return None
-        return last_resort.of(pools, pool_slice).both
-
-    def _select_headroom(
-        self, pool_slice: PoolSlice, select: Callable[[Sequence[Range]], Range | None], *, may_give_up: bool
-    ) -> Range | None:
-        """
-        Selects a block for a peer's headroom. `select` takes the ranges to avoid, and returns the best block.
-
-        Fragments would cost the peer many routes. So a block may contain a few addresses that stay in
-        quarantine. If only the quarantine has a large block, this daemon grants the oldest one, or nothing.
-        It grants its boot reserve only if it has no other addresses.
-        """
-        last_resort, pools = self._local.last_resort, self._local.pools
-        home, ranges = self.home_ranges.of(pool_slice), last_resort.of(pools, pool_slice)
-        best = select(union((*home, *ranges.reserve)))
-        if best is None:
-            has_given_up = may_give_up and select(home) and last_resort.give_up(pools, pool_slice, 1, ())
-            return select(union((*home, *last_resort.of(pools, pool_slice).both))) if has_given_up else None
-        if ranges.both and not may_give_up and best.size < RESERVE_MAX // 2:
-            return None  # a richer member may have a large block in quarantine
-        if sum(part.size for part in meeting(ranges.quarantined, best)) <= best.size * TOLERANCE:
-            return best
-        wanted, ordinary = min(best.size, RESERVE_MAX), select(union((*home, *ranges.both)))
-        if ordinary is not None and ordinary.size >= (wanted // 2 if may_give_up else wanted):
-            return ordinary
-        for newer in last_resort.without_oldest(pools, pool_slice) if may_give_up else ():
-            if (block := select(union((*home, *newer)))) is not None and block.size >= wanted:
-                last_resort.remove(pool_slice.ring, block)
-                return block
-        return None
+            blocks = Blocks(
+                lambda avoid: select_block(pool_space, union((*home, *avoid)), spare, theirs),
+                last_resort.without_oldest(pools, pool_slice),
+            )
+        case, block = choose(request, pool_space.space, last_resort.of(pools, pool_slice), blocks)
+        if case is Case.OLDEST_QUARANTINE and block is not None:
+            last_resort.remove(pool_slice.ring, block)
+        if case is Case.NONE or block is not None:
+            return block
+        if case is Case.AFTER_GIVING_UP:
+            last_resort.give_up(pools, pool_slice, *((1, ()) if blocks else (request.size, request.within)))
+        avoid = () if case is Case.ANY else last_resort.of(pools, pool_slice).both
+        return blocks.best(avoid) if blocks else take_donation(pool_space, request, home, watermark, avoid)
 
     def survey(self, header: Header, survey: PieceSurvey) -> list[Step]:
         """Tells a peer that is assembling a block which of the listed pieces are completely free here."""

@@ -49,10 +49,12 @@ class Sequential:
             case Observed(settled=True):
                 pools = next((view.pools for view in fact.views.values() if view.pools is not None), ())
                 # A recently transferred address may still be cooling at its new owner, which skips it.
-                cooling = frozenset[str]().union(*(view.cooling for view in fact.views.values()))
+                # Daemons also skip a quarantine, and each other's boot reserves.
+                views = fact.views.values()
+                skipped = frozenset[str]().union(*(view.cooling | view.set_aside for view in views))
                 # With `per_node`, the order holds only within the block of each node.
                 ordered = (pool for pool in pools if pool.order is Order.SEQUENTIAL and not pool.per_node)
-                self._pools = frozenset(pool.name for pool in ordered) - cooling
+                self._pools = frozenset(pool.name for pool in ordered) - skipped
                 self._last_allocated.clear()
             case KeyRequested():
                 self._first_request.setdefault(fact.key, fact.request_id)

@@ -379,6 +379,8 @@ class View:
     """All pools, sorted by name. None means that they were not queried, and the initial pools apply."""
     cooling: frozenset[str] = frozenset()
     """The names of the pools in which the daemon has cooling addresses."""
+    set_aside: frozenset[str] = frozenset()
+    """The names of the pools in which it has free addresses in its boot reserve, or in quarantine."""
     profiles: Mapping[str, bytes] | None = None
     """
     The non-empty node profiles (the data that daemons publish about their hosts), by live member.

@@ -23,7 +23,6 @@ from simulations.simulator.faults.pool_changes import pool_of_block
 from simulations.simulator.faults.recoveries import mark_restored
 from simulations.simulator.faults.removal import Removal
 from simulations.simulator.observer import Observer
-from simulations.simulator.pools import size_of
 from simulations.simulator.workloads.clients import Client, Clients
 from simulations.simulator.workloads.stateful import StatefulSets
 from simulations.simulator.world.disk import Snapshot
@@ -36,7 +35,6 @@ from weaveipam.core.protocol.requests.pools import ChangeNetwork, ChangePool, Ne
 from weaveipam.core.protocol.requests.settings import SetCordoned
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
-from weaveipam.core.state.last_resort import RESERVE_MAX
 
 LEAVE_S = 0.5
 """Seconds until a daemon that has not left yet is asked to leave again."""
@@ -215,9 +213,9 @@ class FaultState:
             self.removed.discard(machine.name)
             self.gone.discard(machine.name)
             self.count("returned")
-            # Alone, the daemon serves only from its boot reserve, which small pools do not have. Clients may
-            # exhaust a large pool, and the reserve is then no longer safe. `old_disk_runs` covers the rest.
-            if any(size_of([pool]) >= RESERVE_MAX for pool in self.world.pools):
+            # Alone, the daemon serves from its boot reserve. Clients may have exhausted the pool, and the
+            # reserve is then no longer safe. `old_disk_runs` has pools that do not run out.
+            if any(key.kind == "LastResortRange" for key in machine.disk.snapshot().records):
                 allocation = replace(machine.settings.allocation, sync_wait_s=RETURN_WAIT_S)
                 machine.settings = replace(machine.settings, allocation=allocation)
             self.restart_daemon(machine)

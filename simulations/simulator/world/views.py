@@ -195,6 +195,7 @@ def view_of(machine: Machine, rings: tuple[RingId, ...], ended: Iterable[str] = 
         reserved=sum(pool_use.reserved for pool_use in counted),
         pools=pools,
         cooling=frozenset(pool.pool.name for pool in status.pools if pool.cooling),
+        set_aside=frozenset(use.pool.name for use in status.pools if use.boot_reserve or use.quarantined),
         profiles=profiles,
         node_labels=machine.settings.allocation.node_labels,
         configuration=_configuration_of(machine, pools, ended),

@@ -19,7 +19,7 @@ from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Rel
 from weaveipam.core.protocol.requests.conflicts import GetCheck
 from weaveipam.core.protocol.requests.membership import Leave, RemovePeers
 from weaveipam.core.protocol.requests.settings import ConfirmDisk, SetCordoned
-from weaveipam.core.protocol.values import Pool
+from weaveipam.core.protocol.values import NodeBlock, Order, Pool
 
 pytestmark = [pytest.mark.slow, pytest.mark.computes]
 
@@ -112,6 +112,154 @@ def test_a_late_joiner_starts_110_containers_after_a_boot() -> None:
         it.answer("d", Release(pod(f"oldd{number}").key))
 
     assert len(pods(it, "d", 110)) == len(before) == 110
+
+
+KINDS = {
+    "small": pool("pods", "10.0.0.0/26"),
+    "large": PODS,
+    "manual": replace(PODS, manual=True),
+    "sequential": replace(PODS, order=Order.SEQUENTIAL),
+    "per-node": replace(PODS, per_node=(NodeBlock(Family.V4, 24),)),
+}
+FIRST = PODS.ranges[0].range.start
+ANY = Want(pools=("pods",))
+RANGE = Want(Family.V4, ("pods",), (Range(FIRST + 8, FIRST + 40),), ranged=True, shared=True)
+
+
+def exactly(address: int) -> tuple[Want, ...]:
+    """The wants of a request for a static IP."""
+    return (Want(Family.V4, ("pods",), (Range(address, address + 1),)),)
+
+
+def release(it: Cluster, at: str, requests: Iterable[Allocate]) -> None:
+    """Releases the keys of some requests."""
+    for request in requests:
+        assert it.answer(at, Release(request.key)).allocations
+
+
+@pytest.mark.parametrize("is_clean", [True, False], ids=["shutdown", "power-cut"])
+@pytest.mark.parametrize(("kind", "want"), [*((kind, ANY) for kind in KINDS), ("manual", RANGE)])
+def test_a_host_restarts_its_containers_in_any_pool(kind: str, want: Want, is_clean: bool) -> None:
+    """All start again, and the one with a static IP gets it although it starts last."""
+    it = formed("abc", KINDS[kind])
+    dynamic = [pod(f"old{number}", wants=(want,)) for number in range(6)]
+    address = max(addresses(it, "b", dynamic)) + 2
+    static = pod("dns", wants=exactly(address))
+    addresses(it, "b", [static])
+    if is_clean:
+        release(it, "b", [*dynamic, static])
+    it.run(2)
+
+    boot_alone(it, "b", dict(it.hosts["b"].disk) if is_clean else None)
+    if not is_clean:
+        release(it, "b", [*dynamic, static])
+
+    started = addresses(it, "b", (pod(f"new{number}", wants=(want,)) for number in range(6)))
+    assert addresses(it, "b", [pod("dns-again", wants=exactly(address))]) == {address}
+    assert len(started - {address}) == 6
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_snapshot_duplicates_no_address_in_any_pool(kind: str) -> None:
+    """Neither machines nor the containers of other hosts get the addresses that containers have released."""
+    it = formed("abc", KINDS[kind])
+    containers = [pod(f"old{number}", wants=(ANY,)) for number in range(4)]
+    addresses(it, "a", containers)
+    release(it, "a", containers)
+    it.run(40)
+    snapshot = dict(it.hosts["a"].disk)
+    live = addresses(it, "a", (Allocate(f"vm{number}", wants=(ANY,), durable=True) for number in range(20)))
+    live |= addresses(it, "b", (pod(f"other{number}", wants=(ANY,)) for number in range(20)))
+
+    boot_alone(it, "a", snapshot)
+
+    assert not live & addresses(it, "a", containers)
+
+
+@pytest.mark.parametrize(
+    ("kind", "size_max"), [("small", 20), ("manual", 128), ("sequential", 2), ("per-node", 18)]
+)
+def test_short_lived_containers_do_not_enlarge_the_reserve(kind: str, size_max: int) -> None:
+    """A host that runs one container at a time reuses a few addresses."""
+    it = formed("abc", KINDS[kind])
+    for number in range(size_max + 10):
+        container = pod(f"job{number}", wants=(ANY,))
+        addresses(it, "a", [container])
+        release(it, "a", [container])
+        it.run(it.hosts["a"].settings.allocation.cooldown_s + 0.1)
+
+    assert 0 < len(stored(it, "a")) <= size_max
+
+
+def test_a_full_pool_takes_a_static_address_last() -> None:
+    """Machines use up the rest of a reserve before they get the address of a stopped container."""
+    it = formed("ab", KINDS["small"])
+    containers = [pod("dns", wants=exactly(FIRST + 20)), pod("web", wants=(ANY,))]
+    addresses(it, "a", containers)
+    release(it, "a", containers)
+    it.run(40)
+
+    assert FIRST + 20 not in machines(it, "b", 63)
+    assert FIRST + 20 in machines(it, "b", 64)
+
+
+def test_a_sticky_name_gets_no_address_of_the_reserve() -> None:
+    """The name outlives the boot, although its request comes from a container."""
+    it = formed()
+    reserve = stored(it, "a")
+
+    assert not reserve & addresses(it, "a", [pod("one", name="db", sticky=True)])
+    assert stored(it, "a") == reserve
+
+
+def test_an_unconfirmed_disk_does_not_use_its_quarantine() -> None:
+    """The removed host may be running containers with those addresses."""
+    it = formed()
+    remove(it, "c", "a")
+    heir = next(name for name in "ab" if stored(it, name, quarantined=True))
+    reserve = stored(it, heir)
+    boot_alone(it, heir)
+
+    assert pods(it, heir, len(reserve)) == reserve
+    assert is_waiting(it, heir, pod("one-too-many"))
+
+
+def test_an_unconfirmed_disk_grants_nothing() -> None:
+    """It may have granted the same addresses since its snapshot."""
+    it = formed("ab")
+    machines(it, "a", 1)
+    it.run(2)
+    it.lose_power("a")
+    it.lose(WitnessReply)
+    it.start("a")
+    it.run(8)
+    assert not it.status("a").disk_confirmed
+    owned = it.status("a").pools[0].owned
+
+    it.ask("b", Allocate("static", wants=exactly(FIRST + 100)), 3)
+    it.ask("b", Allocate("other", wants=exactly(FIRST + 900)), 3)
+
+    assert it.status("a").pools[0].owned == owned
+
+
+@pytest.mark.parametrize(
+    ("request_", "cause"),
+    [
+        (pod("second"), "its 1 matching addresses in pool pods are in use"),
+        (pod("static", wants=exactly(FIRST + 9)), "no container here has had the requested address"),
+        (pod("other", wants=(Want(pools=("unused",)),)), "no matching address in pool unused"),
+        (Allocate("vm", durable=True), "it serves only containers"),
+    ],
+    ids=["used-up", "static", "unused-pool", "machine"],
+)
+def test_the_error_says_why_the_reserve_does_not_help(request_: Allocate, cause: str) -> None:
+    """It does not claim to serve containers while it rejects one."""
+    it = formed("ab", KINDS["small"], replace(pool("unused", "10.1.0.0/26"), manual=True))
+    pods(it, "a", 1)
+    it.run(2)
+    boot_alone(it, "a")
+
+    assert cause in it.answer("a", replace(request_, wait_s=0.5)).detail
 
 
 def test_docker_and_the_node_itself_use_the_reserve() -> None:
@@ -352,10 +500,11 @@ def test_removing_the_only_peer_confirms_the_disk() -> None:
     assert machines(it, "a", 1)
 
 
-def test_a_store_of_the_previous_release_gets_a_reserve() -> None:
+@pytest.mark.parametrize("kind", ["small", "large"])
+def test_a_store_of_an_earlier_release_gets_a_reserve(kind: str) -> None:
     """The first start after an upgrade serves as before, and builds the reserve around the containers."""
     it = Cluster()
-    it.form("abc", PODS)
+    it.form("abc", KINDS[kind])
     it.run(3)
     running = pods(it, "b", 20)
     it.has_boot_ids = True
@@ -364,7 +513,7 @@ def test_a_store_of_the_previous_release_gets_a_reserve() -> None:
     it.start("b")
     it.run(1)
 
-    assert running < stored(it, "b")
+    assert running <= stored(it, "b")
     assert ConfirmedBoot("1").record_key in it.hosts["b"].disk
 
 

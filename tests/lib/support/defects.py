@@ -687,7 +687,7 @@ DEFECTS = (
     defect(
         "inherited-addresses-not-quarantined",
         "Heirs use the addresses of a removed node like any others.",
-        Mutation(LocalState.quarantine, "may_have_reserve(self.pools, pool_slice)", "False"),
+        Mutation(LocalState.quarantine, "needs_quarantine(self.pools, pool_slice)", "False"),
         caught_by="uniqueness records",
         seed=3,
         nodes=3,

@@ -216,6 +216,8 @@ class LastResortRange:
     range: Range
     quarantined_at: int | None = None
     """The number of the last decision when the quarantine began, or None for the boot reserve."""
+    is_static: bool = False
+    """Whether a container has requested exactly these addresses of the reserve, so that others avoid them."""
 
     @property
     def record_key(self) -> RecordKey:

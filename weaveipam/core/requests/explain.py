@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 
-from ring.address import Range, format_range, meeting, subtract
+from ring.address import Range, format_range, meeting, subtract, union
 from ring.ring import Peer
 from ring.space import largest_block
 from weaveipam.core.protocol.findings import POOL_FULL, Reference
@@ -26,6 +26,7 @@ from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.values import MANAGED_BY_SERVICES, Allocation
 from weaveipam.core.protocol.wording import IN_USE_ADVICE, RELEASE_ADVICE, listed
 from weaveipam.core.requests.resolve import AddressQuery
+from weaveipam.core.state.last_resort import is_host_bound
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import with_advice
 from weaveipam.core.state.sticky_names import is_name_address, sticky_name_of
@@ -276,6 +277,24 @@ def why_no_name_pool(request: Allocate) -> str:
         f"decision. The members did not reach one within {request.wait_s:g} s. Try again, or see which of "
         "them are down: weaveipam members"
     )
+
+
+def why_not_from_reserve(local: LocalState, query: AddressQuery, request: Allocate) -> str:
+    """Explains why the boot reserve cannot serve a query. The result is empty unless a container asks."""
+    if not is_host_bound(request):
+        return ""
+    pools = ", ".join(dict.fromkeys(pool_slice.pool for pool_slice in query.slices))
+    reserves = [part for it in query.slices for part in local.last_resort.of(local.pools, it).reserve]
+    size = sum(part.size for span in query.matching(local.pools) for part in meeting(union(reserves), span))
+    if query.exact:
+        cause = (
+            "the requested address is in use" if size else "no container here has had the requested address"
+        )
+    elif size:
+        cause = f"its {size} matching addresses in pool {pools} are in use"
+    else:
+        cause = f"it has no matching address in pool {pools}, which only a container's earlier use would add"
+    return f"containers get addresses only from this host's boot reserve, but {cause}"
 
 
 def why_late(waiting: WaitingClient, search: Search | None, why_not_ready: str) -> str:

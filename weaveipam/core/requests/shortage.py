@@ -21,6 +21,7 @@ from weaveipam.core.requests.explain import (
     why_name_not_stored,
     why_name_unreachable,
     why_no_name_pool,
+    why_not_from_reserve,
     why_unavailable,
 )
 from weaveipam.core.requests.node_block_limits import NodeBlockLimits
@@ -80,9 +81,10 @@ class Shortage:
             refusal = self._block_limits.why_full(query) or refusal
         return self._replies.refuse(waiting, refusal)
 
-    def wait_for_confirmation(self, waiting: WaitingClient) -> list[Step]:
+    def wait_for_confirmation(self, query: AddressQuery, waiting: WaitingClient) -> list[Step]:
         """Queues a request until the disk is confirmed, or an address of the boot reserve is released."""
         waiting.query = None
+        waiting.why_not_from_reserve = why_not_from_reserve(self._local, query, waiting.request)
         return self._replies.wait(waiting)
 
     def search_for(self, waiting: WaitingClient) -> Search | None:
@@ -92,7 +94,9 @@ class Shortage:
     def why_late(self, waiting: WaitingClient, search: Search | None) -> Refusal:
         """Returns the `Refusal` for a request that has timed out. `search` is the one that it waited for."""
         if self._local.readiness.is_unconfirmed:
-            return Refusal(Reason.NOT_READY, why_unconfirmed(self._local.me.name))
+            return Refusal(
+                Reason.NOT_READY, why_unconfirmed(self._local.me.name, waiting.why_not_from_reserve)
+            )
         query, ready = waiting.query, self._local.readiness.serving and self._local.readiness.admitted
         holder = None if query is None else self.holder_of_name(query.pool_slice.ring, query.within)
         place = name_place(waiting.request)

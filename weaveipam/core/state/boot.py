@@ -16,13 +16,14 @@ from weaveipam.core.protocol.records import ConfirmedBoot, Record, RecordKey
 from weaveipam.core.state.readiness import Readiness
 
 
-def why_unconfirmed(node: str) -> str:
-    """Explains why a request must wait until the disk of `node` is confirmed, and what to do."""
+def why_unconfirmed(node: str, cause: str = "") -> str:
+    """Explains that a request must wait until the disk of `node` is confirmed, and what to do."""
     return (
-        f"{node} has booted, and no other member has confirmed that its disk is current, so it serves only "
-        "containers, from its boot reserve, and repeated requests. Reconnect it to any member. If you are "
-        "certain that the disk is not a snapshot and that the node was not removed, either of which would "
-        f"cause duplicate IPs, run `weaveipam confirm-disk` on {node} instead."
+        f"{node} has booted, and no other member has confirmed that its disk is current. Until then, "
+        f"{cause or 'it serves only containers and repeated requests'}. Start another member, or check that "
+        "the gossip port (6783 by default) is open for UDP and TCP. If you are certain that the disk is not a "
+        "snapshot and that the node was not removed, either of which would cause duplicate IPs, run "
+        f"`weaveipam confirm-disk` on {node} instead."
     )
 
 

@@ -4,15 +4,15 @@ Tracks the addresses that an outdated disk may allocate, and that other clients 
 A host that boots without reaching a peer cannot know whether its disk is a snapshot, or whether it was
 removed while it was down. It must still start containers, so two kinds of addresses are set aside:
 
-- A daemon's *boot reserve* is about 128 of its addresses in each pod pool. In normal operation, it gives them
-  only to *host-bound* clients, such as containers, which cannot outlive the host's boot. So after a boot, an
-  address of the reserve that the disk lists as unused is unused, however old that disk is.
+- A daemon's *boot reserve* has the addresses that its containers have used, and in a large pod pool some
+  more. In normal operation, it gives them only to *host-bound* clients, which cannot outlive the host's boot.
+  So after a boot, an address of the reserve that the disk lists as unused is unused, however old the disk is.
 - Addresses are in *quarantine* if they may be in the boot reserve of another disk. That applies to the
   addresses of a removed member, and to a boot reserve that a leaving or cordoned member has handed over.
 
 Both are *last-resort* addresses. They count as free, but other clients and members get them only if they
 request exactly those addresses, or if no reachable member has any others. `docs/design/safety.md` has the
-argument, and `transfer/boot_reserve.py` chooses the reserve.
+argument, `requests/supply.py` adds each container's address, and `transfer/boot_reserve.py` adds the rest.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from ring.space import largest_block
 from weaveipam.core.protocol.durable_default import is_durable_by_default
 from weaveipam.core.protocol.effects import Durability, Persist
 from weaveipam.core.protocol.keys import NODE
+from weaveipam.core.protocol.name_pools import is_name_pool
 from weaveipam.core.protocol.records import LastResortRange, RecordKey
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.values import RingId
@@ -32,7 +33,7 @@ from weaveipam.core.state.pools import Pools, PoolSlice
 from weaveipam.core.state.range_map import RangeMap
 
 RESERVE_MAX = 128
-"""The size of a full boot reserve, which suffices for the kubelet's default limit of 110 pods."""
+"""The size to which a boot reserve is filled in advance. It suffices for the kubelet's default limit of 110 pods."""
 RESERVE_STEP = 8
 """The first part of a reserve that is given up. The parts then double, so the first two leave 112."""
 
@@ -45,11 +46,15 @@ def is_host_bound(request: Allocate) -> bool:
 
 
 def may_have_reserve(pools: Pools, pool_slice: PoolSlice) -> bool:
-    """Returns whether any daemon can have a boot reserve in a slice: an ordinary pod pool, and not tiny."""
-    pool, pool_space = pools[pool_slice.pool], pools.spaces[pool_slice]
-    has_own_order = pool.per_node or pool.kind or pool.is_derived or pool_space.sequential
-    is_for_pods = not (pool_slice.reserved or pool.holds_services or pool.holds_machines)
-    return is_for_pods and not has_own_order and pool_space.size >= RESERVE_MAX
+    """Returns whether a daemon can have a boot reserve in a slice, because the pool is for containers."""
+    pool = pools[pool_slice.pool]
+    return not (pool.holds_services or pool.holds_machines or is_name_pool(pool))
+
+
+def needs_quarantine(pools: Pools, pool_slice: PoolSlice) -> bool:
+    """Returns whether inherited addresses are quarantined. That cannot protect those requested exactly."""
+    is_requested_exactly = pool_slice.reserved or pools[pool_slice.pool].per_node
+    return may_have_reserve(pools, pool_slice) and not is_requested_exactly
 
 
 class LastResortRanges(NamedTuple):
@@ -58,16 +63,22 @@ class LastResortRanges(NamedTuple):
     reserve: tuple[Range, ...] = ()
     quarantined: tuple[Range, ...] = ()
     both: tuple[Range, ...] = ()
+    static: tuple[Range, ...] = ()
+    """The part of `reserve` that containers have requested exactly."""
 
 
 class LastResort:
     """This daemon's boot reserves and quarantined addresses, and the records that persist them."""
 
     def __init__(self) -> None:
-        self._rings: dict[RingId, RangeMap[int | None]] = {}
-        """Maps each last-resort address to its `LastResortRange.quarantined_at`."""
+        self.is_growing = False
+        """Whether the addresses of containers enter the reserve. `BootReserve` decides that."""
+        self._rings: dict[RingId, RangeMap[tuple[int | None, bool]]] = {}
+        """Maps each last-resort address to the `quarantined_at` and `is_static` of its record."""
         self._unwritten: dict[RecordKey, LastResortRange | None] = {}
         """Changes for the next write: a record to store, or None to delete the record with that key."""
+        self._durability = Durability.PROCESS
+        """What the next write needs."""
         self._cache: dict[PoolSlice, LastResortRanges] = {}
         self._cached_revision: object = None
         """The revision of the pools for which `_cache` was computed."""
@@ -75,7 +86,8 @@ class LastResort:
     def restore(self, records: Iterable[LastResortRange]) -> None:
         """Loads the stored ranges."""
         for record in records:
-            self._rings.setdefault(record.ring, RangeMap()).put(record.range, record.quarantined_at)
+            ranges = self._rings.setdefault(record.ring, RangeMap())
+            ranges.put(record.range, (record.quarantined_at, record.is_static))
 
     def __iter__(self) -> Iterator[LastResortRange]:
         return iter([record for ring in sorted(self._rings) for record in self._within(ring, _all(ring))])
@@ -94,6 +106,7 @@ class LastResort:
                 union(record.range for record in records if record.quarantined_at is None),
                 union(record.range for record in records if record.quarantined_at is not None),
                 union(record.range for record in records),
+                union(record.range for record in records if record.is_static),
             )
         return self._cache[pool_slice]
 
@@ -106,20 +119,34 @@ class LastResort:
     def add(self, record: LastResortRange) -> None:
         """Adds a range to the boot reserve or the quarantine, and takes it out of the other."""
         self._change(record.ring, record.range, record)
+        self._durability = Durability.HOST
+
+    def keep(self, ring: RingId, addresses: Range, *, is_static: bool) -> None:
+        """
+        Adds a container's addresses to the boot reserve.
+
+        The client does not wait for stable storage, because a disk that has lost this write is only short of
+        one address.
+        """
+        record = LastResortRange(ring, addresses, None, is_static)
+        if self._within(ring, addresses) != [record]:
+            self._change(ring, addresses, record)
 
     def remove(self, ring: RingId, addresses: Range) -> list[LastResortRange]:
         """Makes the last-resort addresses within a range ordinary, and returns what they were."""
         removed = self._within(ring, addresses)
         if removed:
             self._change(ring, addresses, None)
+            self._durability = Durability.HOST
         return removed
 
     def give_up(self, pools: Pools, pool_slice: PoolSlice, size: int, within: Sequence[Range]) -> bool:
         """
         Makes a free block of at least `size` addresses ordinary, because the pool has no other.
 
-        Single addresses come from the oldest quarantine, or else from the boot reserve. Several are given up
-        at once, so that the next clients need no search. Returns False if there is no such block.
+        Single addresses come from the oldest quarantine, or else from the boot reserve, whose static ones are
+        last. Several are given up at once, so that the next clients need no search. Returns False if there is
+        no such block.
         """
         pool_space = pools.spaces[pool_slice]
         if not self.of(pools, pool_slice).both:
@@ -137,23 +164,26 @@ class LastResort:
         if not self._unwritten:
             return None
         changes, self._unwritten = self._unwritten, {}
+        durability, self._durability = self._durability, Durability.PROCESS
         deleted = tuple(key for key, record in changes.items() if record is None)
-        return Persist(tuple(filter(None, changes.values())), deleted, Durability.HOST)
+        return Persist(tuple(filter(None, changes.values())), deleted, durability)
 
     def _choose_block(self, pools: Pools, pool_slice: PoolSlice, within: Sequence[Range]) -> Range | None:
         """Returns the free last-resort addresses to give up next, or None if none of them is `within`."""
         pool_space = pools.spaces[pool_slice]
         free = [
-            (record.quarantined_at, largest_block(piece))
+            (record, largest_block(piece))
             for record in self._in_slice(pools, pool_slice)
             for allowed in filter(None, map(record.range.meet, within or (record.range,)))
             for piece in pool_space.space.free_in(allowed)
         ]
         if not free:
             return None
-        quarantined_at, block = min(free, key=lambda it: (it[0] is None, it[0] or 0, -it[1].size))
-        most = max(RESERVE_STEP, pool_space.reserve_given_up) if quarantined_at is None else RESERVE_MAX
-        return Range(block.stop - min(block.size, most), block.stop)
+        record, block = min(free, key=lambda it: (_rank(it[0]), -it[1].size))
+        most = (
+            max(RESERVE_STEP, pool_space.reserve_given_up) if record.quarantined_at is None else RESERVE_MAX
+        )
+        return Range(block.stop - (1 if record.is_static else min(block.size, most)), block.stop)
 
     def _in_slice(self, pools: Pools, pool_slice: PoolSlice) -> list[LastResortRange]:
         if pool_slice.ring not in self._rings or not may_have_reserve(pools, pool_slice):
@@ -163,7 +193,7 @@ class LastResort:
 
     def _within(self, ring: RingId, addresses: Range) -> list[LastResortRange]:
         entries = self._rings[ring].within(addresses) if ring in self._rings else ()
-        return [LastResortRange(ring, part, quarantined_at) for quarantined_at, part in entries]
+        return [LastResortRange(ring, part, *value) for value, part in entries]
 
     def _change(self, ring: RingId, addresses: Range, record: LastResortRange | None) -> None:
         """Replaces what a range is, and rewrites the records that this splits or merges."""
@@ -176,9 +206,14 @@ class LastResort:
         self._unwritten.update((old.record_key, None) for old in self._within(ring, affected))
         ranges.clear(addresses)
         if record is not None:
-            ranges.put(addresses, record.quarantined_at)
+            ranges.put(addresses, (record.quarantined_at, record.is_static))
         self._unwritten.update((new.record_key, new) for new in self._within(ring, affected))
         self._cache.clear()
+
+
+def _rank(record: LastResortRange) -> tuple[bool, bool, int]:
+    """Returns a sort key for the order in which addresses are given up."""
+    return record.is_static, record.quarantined_at is None, record.quarantined_at or 0
 
 
 def _all(ring: RingId) -> Range:

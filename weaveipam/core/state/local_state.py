@@ -64,7 +64,7 @@ from weaveipam.core.state.extent import changed_ranges, merge_spans
 from weaveipam.core.state.foreign import ForeignAllocations, LentAddresses, is_owned_here, report_lost
 from weaveipam.core.state.grants import Grants
 from weaveipam.core.state.inspections import Inspections
-from weaveipam.core.state.last_resort import LastResort, may_have_reserve
+from weaveipam.core.state.last_resort import LastResort, needs_quarantine
 from weaveipam.core.state.lost_names import LostNames
 from weaveipam.core.state.membership_view import Advise, no_advice
 from weaveipam.core.state.name_store import NameStore, Place
@@ -432,7 +432,7 @@ class LocalState:
     def quarantine(self, ring: RingId, addresses: Range, since: int) -> None:
         """Quarantines the part of a range that can be in a boot reserve. `since` is a decision number."""
         for pool_slice, piece in self.pools.areas_in(ring, addresses) if self.settings.boot else ():
-            if may_have_reserve(self.pools, pool_slice):
+            if needs_quarantine(self.pools, pool_slice):
                 reserve = self.last_resort.of(self.pools, pool_slice).reserve
                 for part in subtract(self._received(ring, piece), reserve):
                     self.last_resort.add(LastResortRange(ring, part, since))

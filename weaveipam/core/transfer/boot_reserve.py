@@ -2,8 +2,9 @@
 Chooses the addresses of a daemon's boot reserve (see `state/last_resort.py`).
 
 Every older copy of the disk relies on the reserve that it lists, so the reserve never moves. It only grows,
-from addresses that the daemon owns already. It consists of the addresses that containers get first, so that
-it costs no routes.
+from addresses that the daemon owns already. `Supply` adds the address of each new container. This module adds
+those of older containers and, in a large pod pool, the addresses that containers get next, so that the
+reserve costs no routes.
 """
 
 from __future__ import annotations
@@ -32,22 +33,53 @@ class BootReserve:
         self._local = local
         self._home_ranges = home_ranges
         self._headroom = headroom
+        self._owned: dict[PoolSlice, int] = {}
+        """How many addresses this daemon owned in each slice when it last looked for containers there."""
+
+    def follow_members(self) -> None:
+        """Decides whether the reserves grow. A single member needs none, because it trusts its disk."""
+        local = self._local
+        is_growing = bool(local.settings.boot) and local.readiness.trusts_disk and self._headroom.members > 1
+        if is_growing and not local.last_resort.is_growing:
+            self._owned.clear()
+            local.pools.review_all()
+        local.last_resort.is_growing = is_growing
 
     def fill(self, pool_slice: PoolSlice) -> None:
-        """Adds unused addresses, and those of containers, to the reserve of a slice until it is complete."""
+        """Completes the reserve of a slice, which may no longer exist."""
+        local = self._local
+        if pool_slice not in local.pools.spaces:
+            self._owned.pop(pool_slice, None)
+        elif local.last_resort.is_growing and may_have_reserve(local.pools, pool_slice):
+            self._add_containers(pool_slice)
+            self._add_unused(pool_slice)
+
+    def _add_containers(self, pool_slice: PoolSlice) -> None:
+        """Adds the addresses of containers that started before the reserve grew, or with another identity."""
+        local, owned = self._local, self._local.pools.spaces[pool_slice].owned
+        if self._owned.get(pool_slice) != owned:
+            self._owned[pool_slice] = owned
+            reserve = local.last_resort.of(local.pools, pool_slice).reserve
+            for addresses in subtract(self._containers(pool_slice), reserve):
+                local.last_resort.keep(pool_slice.ring, addresses, is_static=False)
+
+    def _add_unused(self, pool_slice: PoolSlice) -> None:
+        """Adds unused addresses, so that even a node that has run few containers can fill up."""
         missing, tolerated = self._shortfall(pool_slice)
         if missing <= tolerated:
             return
         local, pool_space = self._local, self._local.pools.spaces[pool_slice]
-        last_resort, containers = local.last_resort.of(local.pools, pool_slice), self._containers(pool_slice)
-        if not (containers or last_resort.reserve or self._headroom.is_default(pool_slice)):
+        last_resort = local.last_resort.of(local.pools, pool_slice)
+        if not (last_resort.reserve or self._headroom.is_default(pool_slice)):
             return
         unused = (*pool_space.space.free_ranges(), *pool_space.space.cooling_ranges())
-        eligible = subtract((*unused, *containers), last_resort.both)
+        eligible = subtract(unused, last_resort.both)
         if pool_space.reserve_given_up and sum(addresses.size for addresses in eligible) < 2 * missing:
             return  # other clients would only take the addresses back
         pool_space.reserve_given_up = 0
-        for block, from_top in self._in_order(pool_slice, eligible, is_unused=not containers):
+        for block, from_top in self._in_order(
+            pool_slice, eligible, is_unused=not self._containers(pool_slice)
+        ):
             size = min(block.size, missing)
             start = block.stop - size if from_top else block.start
             local.last_resort.add(LastResortRange(pool_slice.ring, Range(start, start + size)))
@@ -57,13 +89,10 @@ class BootReserve:
 
     def _shortfall(self, pool_slice: PoolSlice) -> tuple[int, int]:
         """Returns how many addresses the reserve of a slice lacks, and how many it may lack."""
-        local = self._local
-        if not local.settings.boot or pool_slice not in local.pools.spaces or self._headroom.members == 1:
-            return 0, 0
-        if not (local.readiness.trusts_disk and may_have_reserve(local.pools, pool_slice)):
-            return 0, 0
-        share = self._headroom.even_share(pool_slice)
-        if share < EVEN_SHARE_MIN:
+        local, share = self._local, self._headroom.even_share(pool_slice)
+        pool, pool_space = local.pools[pool_slice.pool], local.pools.spaces[pool_slice]
+        has_own_order = pool.per_node or pool.kind or pool.is_derived or pool_space.sequential
+        if has_own_order or pool_slice.reserved or pool_space.size < RESERVE_MAX or share < EVEN_SHARE_MIN:
             return 0, 0
         size = RESERVE_MAX if share >= FULL_SHARE_MIN else 1 << int(share / 3).bit_length() - 1
         reserve = local.last_resort.of(local.pools, pool_slice).reserve

@@ -152,7 +152,7 @@ class Donor:
         ]
         number = local.trust.generation_max
         return tuple(
-            replace(it, quarantined_at=number) if it.quarantined_at is None else it for it in removed
+            LastResortRange(it.ring, it.range, number) if it.quarantined_at is None else it for it in removed
         )
 
     def handle_request(self, header: Header, request: SpaceRequest, now: float) -> list[Step]:
@@ -174,7 +174,8 @@ class Donor:
             return refuse(header, request, RefusalReason.NONE_FREE)
         pool_space = self._local.pools.spaces[pool_slice]
         if request.need is Need.DRY_RUN:
-            lowest = pool_space.space.lowest(request.size, request.within)
+            last_resort = self._local.last_resort.of(self._local.pools, pool_slice)
+            lowest = pool_space.space.lowest(request.size, request.within, last_resort.both)
             if lowest is not None:
                 return [SendMessage(header.endpoint, PieceAvailability(request.request, (lowest,)))]
             return refuse(header, request, RefusalReason.NONE_FREE)

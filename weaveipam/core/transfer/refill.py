@@ -107,6 +107,7 @@ class Refiller:
         """
         pools = self._local.pools
         self._headroom.follow_members(now)
+        self._boot_reserve.follow_members()
         if self._wanted_ranges != self._leaver.wants_ranges:
             self._wanted_ranges = self._leaver.wants_ranges
             pools.review_all()

@@ -51,14 +51,15 @@ class SequentialSearches:
 
     def lowest_here(self, query: SpaceQuery) -> Range | None:
         """
-        Returns the lowest matching free block of this daemon.
+        Returns the lowest matching free block of this daemon, except for last-resort addresses.
 
         The result is None if there is no such block, or if the pool is not sequential.
         """
         pool_space = self._local.pools.spaces.get(query.pool_slice)
         if pool_space is None or not pool_space.sequential:
             return None
-        return pool_space.space.lowest(query.size, query.within)
+        avoid = self._local.last_resort.of(self._local.pools, query.pool_slice).both
+        return pool_space.space.lowest(query.size, query.within, avoid)
 
     def is_lowest(self, query: SpaceQuery, bound: int) -> bool:
         """
@@ -130,11 +131,8 @@ class SequentialSearches:
         pool_slice, within = query.pool_slice, query.within
         if lowest is not None:
             first = self._local.pools.spaces[pool_slice].assignable[0].start
-            region = within or (Range(first, lowest.start),)
-            within = tuple(
-                Range(addresses.start, min(addresses.stop, lowest.start))
-                for addresses in region
-                if addresses.start < lowest.start
-            )
+            # Include `lowest`, or the owner might take this for an exact request, and grant its boot reserve.
+            region = within or (Range(first, lowest.stop),)
+            within = tuple(filter(None, (addresses.meet(Range(0, lowest.stop)) for addresses in region)))
         request = SpaceRequest(0, pool_slice.pool, pool_slice.ring, within, query.size, need)
         return self._requests.ask(self._requester, query, owner, request, now)

@@ -43,6 +43,8 @@ class WaitingClient:
     """
     Whether the request is waiting for confirmation from the electors, or from the owner of its address.
     """
+    why_not_from_reserve: str = ""
+    """Why the boot reserve cannot serve the request, if it is waiting until the disk is confirmed."""
     late: bool = False
     """Whether to use any local address, because there is no time left to ask other daemons."""
 

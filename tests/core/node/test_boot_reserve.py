@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Any
 
@@ -10,6 +10,7 @@ import pytest
 
 from ring.address import Family, Range
 from support.cluster import Cluster, messages, pool
+from support.mutation import Mutation
 from weaveipam.core.protocol import codec
 from weaveipam.core.protocol.messages.identity import WitnessReply
 from weaveipam.core.protocol.messages.names import NameRequest
@@ -20,6 +21,9 @@ from weaveipam.core.protocol.requests.conflicts import GetCheck
 from weaveipam.core.protocol.requests.membership import Leave, RemovePeers
 from weaveipam.core.protocol.requests.settings import ConfirmDisk, SetCordoned
 from weaveipam.core.protocol.values import NodeBlock, Order, Pool
+from weaveipam.core.requests.supply import Supply
+from weaveipam.core.state.last_resort import is_host_bound
+from weaveipam.core.transfer.donor import Donor
 
 pytestmark = [pytest.mark.slow, pytest.mark.computes]
 
@@ -609,3 +613,30 @@ def test_a_snapshot_does_not_take_back_what_it_has_granted_since() -> None:
 
     assert "next-life" in it.events("a")
     assert "ownership-lost" not in it.events("b")
+
+
+DEFECTS = {
+    "sticky-is-host-bound": (
+        Mutation(is_host_bound, "request.sticky", "False"),
+        test_a_sticky_name_gets_no_address_of_the_reserve,
+    ),
+    "old-disk-uses-its-quarantine": (
+        Mutation(
+            Supply._take_from_reserve,
+            "subtract(ranges.reserve, ranges.static)",
+            "subtract(ranges.both, ranges.static)",
+        ),
+        test_an_unconfirmed_disk_does_not_use_its_quarantine,
+    ),
+    "old-disk-grants": (
+        Mutation(Donor.can_receive, "self._local.readiness.trusts_disk", "True"),
+        test_an_unconfirmed_disk_grants_nothing,
+    ),
+}
+
+
+@pytest.mark.parametrize(("defect", "test"), DEFECTS.values(), ids=DEFECTS)
+def test_a_planted_defect_is_found(defect: Mutation, test: Callable[[], None]) -> None:
+    """The tests above fail if the code that they protect is wrong."""
+    with defect.applied(), pytest.raises(AssertionError):
+        test()

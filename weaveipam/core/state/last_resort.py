@@ -33,7 +33,7 @@ from weaveipam.core.state.pools import Pools, PoolSlice
 from weaveipam.core.state.range_map import RangeMap
 
 RESERVE_MAX = 128
-"""The size to which a boot reserve is filled in advance. It suffices for the kubelet's default limit of 110 pods."""
+"""The size of a prefilled boot reserve, which suffices for the kubelet's default limit of 110 pods."""
 RESERVE_STEP = 8
 """The first part of a reserve that is given up. The parts then double, so the first two leave 112."""
 

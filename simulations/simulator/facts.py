@@ -370,7 +370,7 @@ class View:
     lent: int = 0
     """The number of its own addresses that it does not allocate, because they are in use on other daemons."""
     boot_reserves: int = 0
-    """The number of pools in which it has a boot reserve with free addresses."""
+    """The number of contiguous ranges in its boot reserves."""
     withheld: int = 0
     """The number of its own addresses that are not free, not cooling, and not in use locally."""
     reserved: int = 0

@@ -17,7 +17,9 @@ from ring.ring import Run
 from simulations.simulator.facts import Configuration, View
 from simulations.simulator.pools import is_dual_stack, rings_of
 from simulations.simulator.world.machine import Machine
+from weaveipam.core.protocol import codec
 from weaveipam.core.protocol.name_pools import is_name_pool
+from weaveipam.core.protocol.records import LastResortRange
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocations, GetAllocations
 from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress
 from weaveipam.core.protocol.requests.pools import GetNetworks, GetPools, Networks, PoolList
@@ -154,6 +156,12 @@ def _has_unreliable_counter(pool: Pool) -> bool:
     return is_dual_stack(pool) or limited or pool.order is Order.SEQUENTIAL
 
 
+def _count_reserve_ranges(machine: Machine) -> int:
+    stored = machine.disk.snapshot().records
+    records = (codec.decode_record(data) for key, data in stored.items() if key.kind == "LastResortRange")
+    return sum(isinstance(it, LastResortRange) and it.quarantined_at is None for it in records)
+
+
 def view_of(machine: Machine, rings: tuple[RingId, ...], ended: Iterable[str] = ()) -> View:
     """
     Returns the complete state that a daemon reports.
@@ -190,7 +198,7 @@ def view_of(machine: Machine, rings: tuple[RingId, ...], ended: Iterable[str] = 
         foreign=status.foreign,
         unadopted=status.unprotected,
         lent=status.lent,
-        boot_reserves=sum(pool_use.boot_reserve > 0 for pool_use in counted),
+        boot_reserves=_count_reserve_ranges(machine),
         withheld=sum(pool_use.withheld for pool_use in counted),
         reserved=sum(pool_use.reserved for pool_use in counted),
         pools=pools,

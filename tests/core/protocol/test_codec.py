@@ -366,7 +366,7 @@ RECORDS: dict[type, st.SearchStrategy[Record]] = {
     ),
     records.Cooling: FAMILY.flatmap(lambda f: st.builds(records.Cooling, ring(f), span(f))),
     records.LastResortRange: FAMILY.flatmap(
-        lambda f: st.builds(records.LastResortRange, ring(f), span(f), st.none() | U64)
+        lambda f: st.builds(records.LastResortRange, ring(f), span(f), st.none() | U64, st.booleans())
     ),
     records.ConfirmedBoot: st.builds(records.ConfirmedBoot, TEXT),
     records.RollbackMark: st.builds(records.RollbackMark, PEER, U64, U64, U64),

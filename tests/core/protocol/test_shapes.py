@@ -9,7 +9,7 @@ from typing import Any, get_args, get_origin, get_type_hints
 from weaveipam.core.protocol.codec import _MESSAGES
 from weaveipam.core.protocol.fields import encoded_fields
 
-SHAPES = "cd1aa30e0d5f6e7d"
+SHAPES = "b331082eb4932cd1"
 """
 The digest of the messages' shapes.
 

@@ -85,7 +85,7 @@ class World:
 
 @pytest.mark.parametrize("others", ["a", "ab"])
 def test_few_owners_are_asked_one_after_the_other(others: str) -> None:
-    """A few owners are asked one after the other, each for addresses below those that are free here."""
+    """A few owners are asked one after the other, each for addresses up to the first that is free here."""
     world = World(others)
     first = world.searches.lowest_here(ANY)
     assert first is not None
@@ -96,7 +96,7 @@ def test_few_owners_are_asked_one_after_the_other(others: str) -> None:
         asked = world.step()
         assert asked is not None
         assert [name] == list(asked)
-        assert (Need.FREE, (Range(0, first.start),)) == (asked[name].need, asked[name].within)
+        assert (Need.FREE, (Range(0, first.stop),)) == (asked[name].need, asked[name].within)
         assert world.step() == {}
         world.refuse(asked, name)
     assert world.step() is None
@@ -171,13 +171,13 @@ def test_silent_owners_are_skipped() -> None:
 
 
 def test_requests_are_within_the_query() -> None:
-    """Only addresses below the lowest free block here are requested, or all if there is none."""
+    """Only addresses up to the lowest free block here are requested, or all if there is none."""
     world = World("a")  # has 0 to 31
     within = (Range(40, 44), Range(2, 6), Range(28, 37))
     query = SpaceQuery(BLUE, within, 4)
     asked = world.step(query)
     assert asked is not None
-    assert (4, (Range(2, 6), Range(28, 32))) == (asked["a"].size, asked["a"].within)
+    assert (4, (Range(2, 6), Range(28, 36))) == (asked["a"].size, asked["a"].within)
 
     world.searches.end(query)
     world.local.pools.remove_free(V4, Range(32, 44))

@@ -142,7 +142,9 @@ async def test_a_stored_pod_yields_to_the_api_server(
     defect = Mutation(PodCache.find, "error and pod is None and not self.is_synced", "pod is None")
     async with Client(from_kubeconfig([any_kubeconfig])) as client:
         with defect.applied() if has_defect else nullcontext():
-            found = await PodCache(client, "node-1", lambda _: None, PATIENCE_S, file).find("default", "deleted")
+            found = await PodCache(client, "node-1", lambda _: None, PATIENCE_S, file).find(
+                "default", "deleted"
+            )
     assert (found.pod is not None) == has_defect
 
 

@@ -219,10 +219,15 @@ def test_an_odd_peer_costs_only_its_own_rule(peer: Object, is_omitted: bool) -> 
     assert ([80], is_omitted) == (allowed_ports(finish(compiler), "shop/db"), bool(compiler.omitted))
 
 
-def test_a_new_list_keeps_the_policies_that_came_before_a_flood(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_new_list_keeps_the_policies_that_came_before_a_flood() -> None:
     """An unchanged policy does not compete for its memory again."""
-    monkeypatch.setattr(store, "CLUSTER_BYTES_MAX", 256 << 10)
     policies, ordinary = PolicyStore(), [("shop", f"p{number}") for number in range(100)]
-    for key in (*ordinary, *(("flood", f"p{number}") for number in range(500)), *ordinary):
+    large = policy(app="x" * 30_000)
+    for key in ordinary:
         policies.put(key, policy(FROM_WEB))
-    assert {"flood"} == {namespace for namespace, _ in policies.omitted}
+    for number in range(400):
+        policies.put((f"flood-{number % 20}", f"p{number}"), large)
+    assert policies.omitted
+    for key in ordinary:
+        policies.put(key, policy(FROM_WEB))
+    assert not policies.omitted.intersection(ordinary)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import pytest
@@ -28,10 +29,9 @@ ADDRESS = "10.32.0.1"
     ids=["imported", "without-labels", "lost-store", "reboot"],
 )
 async def test_the_rules_of_an_unidentified_pod_stay(
-    sandboxes: list[Sandbox], recorded: str, mode: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    sandboxes: list[Sandbox], recorded: str, mode: str, tmp_path: Path
 ) -> None:
     """The daemon replaces the kernel's rules only if it knows every pod that they apply to."""
-    monkeypatch.setattr(feed, "FIRST_HOLD_S", 0)
     policies = PolicyStore()
     policies.put(("shop", "deny"), {"podSelector": {}, "policyTypes": ["Ingress"]})
     (tmp_path / disk.FILE_NAME).write_bytes(disk.Stored(True, {}, policies).encode())
@@ -41,4 +41,6 @@ async def test_the_rules_of_an_unidentified_pod_stay(
 
     enforcer.restore(sandboxes)
 
-    assert mode == (await enforcer.feed.poll("earlier", 0.05))["mode"]
+    waiting = enforcer.feed.wait_until_installed(0.05)  # as a pod does, so that the update is not held back
+    _, update = await asyncio.gather(waiting, enforcer.feed.poll("earlier", 0.05))
+    assert mode == update["mode"]

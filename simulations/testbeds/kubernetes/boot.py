@@ -85,6 +85,9 @@ def _mount_directories(directory: Path) -> None:
     _mount("-t", "overlay", "-o", f"lowerdir=/etc,upperdir={changes},workdir={work}", "overlay", "/etc")
     _write_etc()
     for name in PRIVATE_DIRECTORIES:
+        if name == "/run":  # as on a real host; its new file system ID tells the daemon of the boot
+            _mount("-t", "tmpfs", "-o", "mode=755", "tmpfs", name)
+            continue
         private = directory / "disk" / name.lstrip("/")
         private.mkdir(parents=True, exist_ok=True)
         _mount("--bind", private, name)

@@ -59,6 +59,11 @@ class Node:
         """Whether the node is powered on."""
         return self._records.pid(_INIT) is not None
 
+    @property
+    def root(self) -> Path:
+        """The root directory as the node sees it, including its /run. It exists only while the node is up."""
+        return Path(f"/proc/{self._records.pid(_INIT)}/root")
+
     def boot(self) -> None:
         """
         Powers the node on by creating its namespaces and starting containerd. An existing disk is reused.
@@ -166,7 +171,6 @@ class Node:
         self._records.end([*others, _INIT], signal.SIGKILL)
         self._network.remove_node(self.number)
         cgroups.remove(self.group)
-        shutil.rmtree(self.directory / "disk" / "run", ignore_errors=True)
 
     def run(
         self, command: Sequence[str], *, text: str | None = None, timeout_s: float | None = None

@@ -122,7 +122,7 @@ def ask(node: Node, path: str, method: str = "GET", body: Mapping[str, Any] | No
         OSError: the daemon did not respond, or rejected the request.
     """
     try:
-        return http_request(node.directory / "disk" / DAEMON_SOCKET, method, path, body)
+        return http_request(node.root / DAEMON_SOCKET, method, path, body)
     except HttpError as error:
         raise OSError(f"the daemon of {node.name}: {error}") from None
 

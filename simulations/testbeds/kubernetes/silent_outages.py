@@ -79,7 +79,7 @@ def problems(cluster: Cluster) -> list[str]:
     """Returns the findings of `check --all` from the first daemon that responds, or raises `OSError`."""
     why = "no node is running"
     for node in (node for node in tuple(cluster.nodes) if node.is_up):
-        socket = node.directory / "disk" / observe.DAEMON_SOCKET
+        socket = node.root / observe.DAEMON_SOCKET
         command = [*WEAVEIPAM, "--socket", str(socket), "check", "--all", "-o", "json"]
         with suppress(subprocess.TimeoutExpired):
             result = subprocess.run(command, check=False, capture_output=True, text=True, timeout=_CHECK_S)

@@ -182,9 +182,9 @@ def fault_names(
 def known_faults() -> Sequence[str]:
     """Returns the names that `--faults` accepts."""
     from simulations.simulator.faults.catalog import FAULTS  # noqa: PLC0415 - imports the whole simulator
-    from simulations.simulator.run import CORE, OLD_DISK, RECORDS  # noqa: PLC0415 - as above
+    from simulations.simulator.run import CORE, OLD_DISK, RECORDS, REVERT  # noqa: PLC0415 - as above
 
-    return sorted([*FAULTS, CORE, RECORDS, OLD_DISK])
+    return sorted([*FAULTS, CORE, RECORDS, OLD_DISK, REVERT])
 
 
 def names_option(

@@ -19,6 +19,7 @@ LANDMARKS: Mapping[str, str] = {
     "member-joined": "a member appeared, or came back",
     "member-moved": "a member had a new address",
     "disk-confirmed": "a host that had booted alone reached a member, which confirmed its disk",
+    "memory-reverted": "a host was reverted to a snapshot with its memory",
     "serving-alone": "a restarted daemon found no other member, and was ready without them",
     "space-granted": "addresses were transferred between daemons",
     "space-drifted": "a small free range was transferred to the owner of its neighbours",

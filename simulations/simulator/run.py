@@ -24,7 +24,14 @@ from ring.address import Family, format_range
 from simulations import scenarios
 from simulations.checkers.all_checkers import AllCheckers, all_checkers
 from simulations.checkers.cooldown import DRIFT_MARGIN
-from simulations.simulator import final_trials, landmarks, old_disk_runs, record_runs, user_cluster
+from simulations.simulator import (
+    final_trials,
+    landmarks,
+    old_disk_runs,
+    record_runs,
+    revert_runs,
+    user_cluster,
+)
 from simulations.simulator.faults import catalog
 from simulations.simulator.faults.absence import has_all_electors, has_majority, remove_if_no_quorum
 from simulations.simulator.faults.removal import AdmissionOperator
@@ -106,6 +113,10 @@ OLD_DISK = "old-disk"
 """The name of a pseudo-fault that selects a run in which a host boots alone. See `old_disk_runs`."""
 OLD_DISK_RUN_CHANCE = 0.1
 """The probability of such a run if the plan lists no faults, and the seed does not select a record run."""
+REVERT = "revert"
+"""The name of a pseudo-fault that selects a run with a snapshot of a host's memory. See `revert_runs`."""
+REVERT_RUN_CHANCE = 0.4
+"""The probability that such a run replaces an old-disk run that the seed has selected."""
 
 
 def run(plan: Plan, watch: Callable[[float], None] = lambda _part: None) -> Outcome:
@@ -122,7 +133,7 @@ def run(plan: Plan, watch: Callable[[float], None] = lambda _part: None) -> Outc
     started, description = time.monotonic(), ""
     if plan.scenario == SWARM and _is_record_run(plan):
         stage, choices = _run_records(plan, watch)
-    elif plan.scenario == SWARM and _is_old_disk_run(plan):
+    elif plan.scenario == SWARM and (_is_old_disk_run(plan) or _is_revert_run(plan)):
         stage, choices = _run_old_disk(plan, watch)
     elif plan.scenario == SWARM:
         stage, choices = _run_swarm(plan, watch)
@@ -199,6 +210,11 @@ def _is_old_disk_run(plan: Plan) -> bool:
     return _selects(plan, OLD_DISK, OLD_DISK_RUN_CHANCE, "is-old-disk-run")
 
 
+def _is_revert_run(plan: Plan) -> bool:
+    is_possible = plan.faults is not None or _is_old_disk_run(plan)
+    return is_possible and _selects(plan, REVERT, REVERT_RUN_CHANCE, "is-revert-run")
+
+
 def _selects(plan: Plan, pseudo_fault: str, chance: float, label: str) -> bool:
     """Returns whether a plan lists a pseudo-fault that needs a second disk, or its seed draws that fault."""
     if plan.faults is not None:
@@ -222,9 +238,13 @@ def _run_old_disk(plan: Plan, watch: Callable[[float], None]) -> tuple[Simulated
     stage = _make_stage(seed, layout, 60 * (plan.minutes or 1.0), watch, cooldown_s=0.0)
     fault_names = [name for name in catalog.draw(seed, plan.faults) if name in record_runs.TRANSIENT]
     stage.world.on_end = _service_manager(stage, Random(f"{seed}/caretaker"))
-    run_guarded(stage, lambda: old_disk_runs.play(stage, seed, nodes, fault_names, loss))
     choices = {"preset": layout.preset, "seal": _describe_encryption(layout)}
-    return stage, {**choices, **dict.fromkeys(fault_names, "in phases"), OLD_DISK: loss}
+    choices.update(dict.fromkeys(fault_names, "in phases"))
+    if _is_revert_run(plan):
+        run_guarded(stage, lambda: revert_runs.play(stage, seed, nodes, fault_names))
+        return stage, {**choices, REVERT: "with memory"}
+    run_guarded(stage, lambda: old_disk_runs.play(stage, seed, nodes, fault_names, loss))
+    return stage, {**choices, OLD_DISK: loss}
 
 
 def _run_records(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedStage, dict[str, str]]:

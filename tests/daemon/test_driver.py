@@ -516,3 +516,13 @@ async def test_everything_is_counted(world: _World) -> None:
     counters = world.driver.counters
     assert world.driver.pending_count == 0
     assert (2, 1, 0) == tuple(counters[f"inputs.{kind}"] for kind in ("packet", "request", "cancel"))
+
+
+async def test_a_sign_of_a_revert_precedes_all_other_inputs(world: _World) -> None:
+    """The node hears of a revert before it can respond to a packet in its old encryption session."""
+    signs = ["the virtual machine has a new generation ID"]
+    world.driver.poll_resume = lambda: signs.pop() if signs else None
+    world.deliver("ping")
+    await world.finish()
+
+    assert world.log == ["request 1", "packet ping"]

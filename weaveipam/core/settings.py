@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from random import Random
 
 from weaveipam.core.gossip.settings import GossipSettings
 from weaveipam.core.protocol.keyring import UNSEALED, KeyRing
@@ -36,6 +37,12 @@ class NodeSettings:
     """If false, `keyring` is a placeholder, and the node joins or forms no cluster until `SetKeyring`."""
     session: bytes = b""
     """Eight random bytes that are regenerated at every start. May be empty if encryption is never enabled."""
+    entropy: Random | None = None
+    """
+    Random numbers that do not repeat if the daemon's memory is reverted to a snapshot, such as the kernel's.
+
+    If it is None, they are derived from `session`.
+    """
     waits_for: str = ""
     """The reason to report while the node belongs to no cluster, until `SetWaitReason` replaces it."""
     stays_out: bool = False

@@ -45,6 +45,7 @@ from weaveipam.core.protocol.notifications import Loss, Notification
 from weaveipam.core.protocol.requests import Reason, Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.requests.history import ReadHistory
+from weaveipam.core.protocol.requests.settings import NoteResume
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.changes import RecentChanges, RecentPools
 from weaveipam.daemon.paging import TURNS
@@ -218,6 +219,8 @@ class Driver:
         self.on_revision: Callable[[], None] | None = None
         """Called after each batch that has changed the node's `revision`."""
         self._revision: object = None
+        self.poll_resume: Callable[[], str | None] = lambda: None
+        """Called before each batch. Describes a new sign of a revert to a snapshot, or returns None."""
 
     @property
     def counters(self) -> dict[str, int]:
@@ -329,7 +332,9 @@ class Driver:
     async def _process_batch(self) -> None:
         """Submits the queued inputs, commits the resulting writes, and then performs the other effects."""
         now, has_requests = asyncio.get_running_loop().time(), bool(self._requests)
-        effects = self._submit_inputs(now)
+        effects = self._note_resume(now)
+        if not _needs_restart(effects):
+            effects += self._submit_inputs(now)
         is_gossip = not has_requests and all(type(effect) is Send for effect in effects)
         is_unchanged = is_gossip and self._repeat_watched(effects, now)
         self._counts["batches"] += 1
@@ -349,6 +354,13 @@ class Driver:
         if not is_unchanged:
             self._changed.set()
             self._changed.clear()  # the tasks that were waiting have already been scheduled
+
+    def _note_resume(self, now: float) -> list[Effect]:
+        """Tells the node of a sign of a revert, before it can encrypt a packet with a used nonce."""
+        if (sign := self.poll_resume()) is None:
+            return []
+        self._last_request_id += 1
+        return [*self._node.request(self._last_request_id, NoteResume(sign), now)]
 
     def _repeat_watched(self, effects: list[Effect], now: float) -> bool:
         """

@@ -21,7 +21,7 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from functools import partial
-from random import Random
+from random import Random, SystemRandom
 from typing import Any, Literal, NamedTuple, Protocol
 
 from cni.traces import read_boot
@@ -65,6 +65,7 @@ from weaveipam.daemon.paging import ask_in_pages
 from weaveipam.daemon.previous_cluster.export import export_allocations
 from weaveipam.daemon.previous_cluster.guard import Guard
 from weaveipam.daemon.reload import Reloader, report_warnings
+from weaveipam.daemon.resume import ResumeWatch, open_uevents
 from weaveipam.daemon.storage.damage import LossLog
 from weaveipam.daemon.storage.history import Historian
 from weaveipam.daemon.storage.identity import (
@@ -228,6 +229,7 @@ async def _create_components(
     history = stack.enter_context(contextlib.closing(Historian(config, reporter)))
     driver = Driver(node, opened.store, transport, reporter, inbox, rebuild, history)
     driver.on_notification = partial(_dispatch, process.notifier, reporter, inspector, keys, claims, guard)
+    driver.poll_resume = stack.enter_context(contextlib.closing(ResumeWatch(open_uevents()))).poll
     _log_start(stored.me, advertised, keys, reporter)
     ask = partial(ask_in_pages, driver.ask)
     reloader = Reloader(config, stored.read, ask, editor, reporter)
@@ -448,6 +450,7 @@ def _restore_node(
         keyring=keyring or KeyRing((new_key(),)),
         has_key=keyring is not None,
         session=secrets.token_bytes(SESSION_BYTES),
+        entropy=SystemRandom(),
     )
     with long_lived_objects():
         return restore(me, settings, Random(secrets.randbits(256)), records, now)

@@ -26,7 +26,7 @@ from simulations.simulator.observer import Observer
 from simulations.simulator.workloads.clients import Client, Clients
 from simulations.simulator.workloads.stateful import StatefulSets
 from simulations.simulator.world.disk import Snapshot
-from simulations.simulator.world.machine import Machine, RequestResult
+from simulations.simulator.world.machine import Machine, MemorySnapshot, RequestResult
 from simulations.simulator.world.world import ResponseCallback, World
 from weaveipam.core.protocol.requests import Refusal, Response
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
@@ -55,6 +55,7 @@ class HostSnapshot(NamedTuple):
     clients: list[Client]
     calm_at: float | None = None
     """See `RecordsLost.calm_at`."""
+    memory: MemorySnapshot | None = None
 
 
 @dataclass(slots=True)
@@ -328,6 +329,8 @@ class FaultState:
         """
         Restores a host from a snapshot, and starts its daemon. Pods that started later disappear.
 
+        If the snapshot includes the memory, the daemon is not restarted, but paused until `Machine.resume`.
+
         Args:
             machine: The host.
             snapshot: The result of an earlier call to `snapshot`.
@@ -351,7 +354,12 @@ class FaultState:
         for client in restored_clients:
             client.leaving = False
             self.clients.active[client.key] = client
-        self.restart_daemon(machine)
+        if snapshot.memory is None:
+            self.restart_daemon(machine)
+            return
+        machine.load_memory(snapshot.memory)
+        self.powered_off.discard(machine.name)
+        self.clients.collect_after_boot(machine)
 
     def tell_to_leave(self, machine: Machine) -> None:
         """Drains a host, and keeps telling its daemon to leave until it does, or is told to stay."""

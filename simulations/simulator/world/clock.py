@@ -39,6 +39,10 @@ class Clock:
         """Moves both clocks forward, as when a suspended virtual machine resumes."""
         self._base_local += max(0.0, seconds)
 
+    def revert(self, local: float) -> None:
+        """Sets both clocks back to when the monotonic clock read `local`, as a snapshot with memory does."""
+        self._base_local, self._base_virtual = local, self._timeline.now
+
     def set_wall(self, seconds: float) -> None:
         """Shifts only the wall clock, forward or backward, by a number of seconds."""
         self._wall_offset_s += seconds

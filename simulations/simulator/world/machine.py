@@ -23,12 +23,13 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from random import Random
-from typing import ParamSpec, TypeAlias, TypeVar
+from typing import NamedTuple, ParamSpec, TypeAlias, TypeVar
 
 from ring.ring import Peer
 from simulations.simulator.world.clock import Clock
 from simulations.simulator.world.cpu_cost import Processor
 from simulations.simulator.world.disk import Disk
+from simulations.simulator.world.memory import Memory, RecordedNode
 from simulations.simulator.world.network import Network, Port
 from simulations.simulator.world.timeline import Timeline
 from simulations.simulator.world.trace import Trace
@@ -108,6 +109,14 @@ class RequestResult:
         """Whether the node responded in the call that submitted the request, without waiting."""
         self.free_before = free_before
         """The result of `Machine.measure` just before the request was submitted to the node."""
+
+
+class MemorySnapshot(NamedTuple):
+    """What a snapshot with memory contains besides the disk."""
+
+    memory: Memory
+    local_now: float
+    boots: int
 
 
 class _PendingRequest:
@@ -318,6 +327,29 @@ class Machine:
         self._terminate("lost its power")
         self.disk.lose_power()
         self._boots += 1
+
+    @property
+    def is_at_rest(self) -> bool:
+        """Whether the daemon is `idle`, and has no effect left to perform, so that its disk is complete."""
+        return self.idle and not self._leftover_effects
+
+    def snapshot_memory(self) -> MemorySnapshot:
+        """Returns a snapshot of the host's memory. The daemon must be a `RecordedNode`, and at rest."""
+        assert isinstance(self.node, RecordedNode)
+        assert self.is_at_rest
+        return MemorySnapshot(self.node.snapshot(), max(self._local_now, self.clock.read()), self._boots)
+
+    def load_memory(self, snapshot: MemorySnapshot) -> None:
+        """Loads a snapshot into a host that is off, and has that snapshot's disk. Call `resume` next."""
+        assert self.node is None, f"{self.name} is running"
+        self.disk.open()
+        self._starts += 1
+        self._boots, self._local_now = snapshot.boots, snapshot.local_now
+        self.clock.revert(snapshot.local_now)
+        self.node = node = self._call(snapshot.memory.resume, f"{self.seed}/{self._starts}/entropy")
+        self.identity, self._wake_at, self.paused = node.me, node.wake_at, True
+        self._trace.note(self.name, "revert", str(node.me))
+        self._port = self._network.attach(self.name, self.settings.endpoint, self.deliver)
 
     def move(self, endpoint: Endpoint) -> None:
         """Changes the host's address without informing a running daemon."""

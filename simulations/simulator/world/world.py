@@ -37,13 +37,14 @@ from simulations.simulator.facts import (
     RunStarted,
 )
 from simulations.simulator.pools import rings_of
-from simulations.simulator.world.machine import Machine, RequestResult
+from simulations.simulator.world.machine import Machine, RequestResult, Restore
 from simulations.simulator.world.network import Network, Quality
 from simulations.simulator.world.timeline import Timeline
 from simulations.simulator.world.trace import Trace
 from simulations.simulator.world.views import addresses_of, count_free_addresses, owned_by, progress_of
 from weaveipam.core.forming.other_daemons import JOIN_ONLY, Init
 from weaveipam.core.gossip.settings import GossipSettings
+from weaveipam.core.node.node import Node
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.keyring import KEYS_MAX, UNSEALED, KeyRing
 from weaveipam.core.protocol.requests import Refusal, Request, Response
@@ -120,6 +121,9 @@ class World:
     The random generators of the network and the machines are derived from `seed`. The callback `emit` passes
     a fact to the checkers. It is also an attribute, through which other modules report their facts.
     """
+
+    restore: Restore = staticmethod(Node.restore)
+    """Creates the nodes of new machines."""
 
     def __init__(self, seed: str, layout: Layout, emit: Callable[[Fact], None]) -> None:
         self.timeline = Timeline()
@@ -226,7 +230,8 @@ class World:
             allocation=self._allocation_settings(len(self.machines)),
             keyring=self.keyring,
         )
-        machine = Machine(name, settings, self.timeline, self.network, self.trace, f"{self._seed}/{name}")
+        seed = f"{self._seed}/{name}"
+        machine = Machine(name, settings, self.timeline, self.network, self.trace, seed, self.restore)
         if self.layout.clocks_set:
             machine.clock.set_wall(self.timeline.now - machine.clock.read())
         return self._register(machine)

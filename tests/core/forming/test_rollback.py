@@ -59,7 +59,8 @@ class World:
     ) -> list[TakeNewIdentity]:
         """Lets a member reply with the counter that it has stored."""
         told = WitnessReply(self.me, counter, 0, proven, before)
-        return self.counters.receive_reply(header(Peer(name, 1)), told, serving=True)
+        steps = self.counters.receive_reply(header(Peer(name, 1)), told, serving=True)
+        return [step for step in steps if isinstance(step, TakeNewIdentity)]
 
 
 def test_allocations_raise_the_counter_once_in_a_while() -> None:
@@ -255,7 +256,7 @@ def test_a_later_identity_matters_before_serving() -> None:
     told = WitnessReply(later, 0, 0)
 
     ends = it.counters.receive_reply(header(Peer("a", 1)), told, serving=False)
-    assert [later] == [step.later for step in ends]
+    assert [later] == [step.later for step in ends if isinstance(step, TakeNewIdentity)]
     assert [] == it.counters.receive_reply(header(Peer("a", 1)), told, serving=True)
 
 

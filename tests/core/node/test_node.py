@@ -789,7 +789,7 @@ def test_many_messages_go_in_several_datagrams(three: Cluster) -> None:
     sends = [effect for effect in node._effects(tells) if isinstance(effect, Send)]
     said = [message for message in told(tuple(sends)) if isinstance(message, Ping)]
 
-    assert pings == said
+    assert pings == [replace(ping, counter=None) for ping in said]
     assert 1 < len(sends) < len(pings)
     assert all(len(send.packet) <= DATAGRAM_BYTES_MAX for send in sends)
 

@@ -499,14 +499,14 @@ class TestPackets:
     def test_bytes_are_stable(self) -> None:
         """The encoded bytes are stable, so that daemons of different builds understand each other."""
         expected = (
-            "05e2da95be"  # version, checksum,
+            "05cb35f8b2"  # version, checksum,
             "dc0002"  # an array of two
             "94c4080000000000000000"  # the header: the cluster id,
             "92a66e6f64652d31cf1000000000000000"  # the sender,
             "92a93139322e302e322e31cd1a80"  # its endpoint,
             "01"  # and the version that it speaks
-            "960107"  # a ping, its number,
-            "92a66e6f64652d32030b90c2"  # target, fingerprint, hints, and that it is a datagram
+            "970107"  # a ping, its number,
+            "92a66e6f64652d32030b90c2c0"  # target, fingerprint, hints, that it is a datagram, and no counter
         )
 
         assert expected == codec.encode_packet(HERE, [PING]).hex()

@@ -86,6 +86,8 @@ class Host:
     node: Any = None
     """A `Machine`, or None if the daemon is down. Tests read its internal state."""
     boots: int = 1
+    clock_lag_s: float = 0.0
+    """How far the host's clock is behind the cluster's, because the host was reverted with its memory."""
 
 
 class Cluster:
@@ -166,7 +168,7 @@ class Cluster:
         settings = replace(host.settings, session=self._starts.to_bytes(8, "little"))
         if self.has_boot_ids:
             settings = replace(settings, allocation=replace(settings.allocation, boot=str(host.boots)))
-        host.node = restore(host.peer, settings, Random(self.rng.random()), records, self.now)
+        host.node = restore(host.peer, settings, Random(self.rng.random()), records, self._local_now(name))
 
     def crash(self, name: str) -> None:
         """Stop the daemon and keep its disk."""
@@ -224,7 +226,7 @@ class Cluster:
         """Send a request like `ask`, but fire no timer and deliver no packet afterwards."""
         self._count += 1
         number = self._count
-        self._perform(name, self.running(name).request(number, request, self.now))
+        self._perform(name, self.running(name).request(number, request, self._local_now(name)))
         return number
 
     def lose(self, *kinds: type, of: str = "") -> None:
@@ -235,7 +237,7 @@ class Cluster:
 
     def cancel(self, name: str, number: int) -> None:
         """Cancel a request, as if its client had disconnected."""
-        self._perform(name, self.running(name).cancel(number, self.now))
+        self._perform(name, self.running(name).cancel(number, self._local_now(name)))
 
     def answer(self, name: str, request: Request, wait_s: float = 10.0) -> Any:
         """Returns the response to a request. Virtual time passes until it arrives."""
@@ -265,7 +267,9 @@ class Cluster:
         while not stop():
             for name in self._changed:
                 host = self.hosts.get(name)
-                wake_at[name] = math.inf if host is None or host.node is None else host.node.wake_at
+                wake_at[name] = (
+                    math.inf if host is None or host.node is None else host.node.wake_at + host.clock_lag_s
+                )
             self._changed.clear()
             due = ((max(at, self.now), name) for name, at in wake_at.items())
             timer_at, timer = min(due, default=(math.inf, ""))
@@ -274,12 +278,12 @@ class Cluster:
                 self.now = max(self.now, at)
                 node = self.hosts[name].node if name in self.hosts else None
                 if node is not None:
-                    self._perform(name, node.receive(packet, source, self.now))
+                    self._perform(name, node.receive(packet, source, self._local_now(name)))
             elif timer_at <= until:
                 self.now = timer_at
                 wakes[timer, self.now] += 1
                 assert wakes[timer, self.now] < WAKES_MAX, f"{timer} wakes for ever at {self.now}"
-                self._perform(timer, self.running(timer).wake(self.now))
+                self._perform(timer, self.running(timer).wake(self._local_now(timer)))
             else:
                 self.now = until
                 return
@@ -305,6 +309,10 @@ class Cluster:
     def events(self, name: str = "") -> set[str]:
         """The names of reported events: those of one daemon, or of all."""
         return {report.event for who, report in self.reports if name in ("", who)}
+
+    def _local_now(self, name: str) -> float:
+        lag_s = self.hosts[name].clock_lag_s
+        return self.now - lag_s + 1e-9 if lag_s else self.now  # rounding must not leave a timer undue
 
     def _perform(self, name: str, effects: tuple[Effect, ...]) -> None:
         self._changed.add(name)

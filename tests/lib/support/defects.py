@@ -23,7 +23,7 @@ from simulations.simulator.faults.catalog import FAULTS
 from simulations.simulator.outcome import Outcome
 from simulations.simulator.parallel import cores, run_all
 from simulations.simulator.plan import SWARM, Plan
-from simulations.simulator.run import OLD_DISK, run
+from simulations.simulator.run import OLD_DISK, REVERT, run
 from simulations.simulator.workloads import cluster_keys, policies
 from support.mutation import Mutation
 from weaveipam.core.access import _why_restricted
@@ -674,6 +674,24 @@ DEFECTS = (
         seed=66,
         nodes=3,
         faults=("restore",),
+    ),
+    defect(
+        "revert-unreported",
+        "A daemon that was reverted with its memory does not report what it allocated before it noticed.",
+        Mutation(RollbackWitness.end_outdated_identity, "counter >= since", "False"),
+        caught_by="claim",
+        seed=3,
+        nodes=3,
+        faults=(REVERT,),
+    ),
+    defect(
+        "migration-ends-identity",
+        "A daemon that was only live-migrated mistakes its own counter for that of a lost history.",
+        Mutation(RollbackWitness._renew_inquiries, "self._counter", "self._initial_counter"),
+        caught_by="claim",
+        seed=1,
+        nodes=3,
+        faults=(REVERT,),
     ),
     defect(
         "old-disk-trusted",

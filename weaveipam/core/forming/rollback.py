@@ -26,6 +26,14 @@ decisions until enough other electors to form a quorum have responded. Every quo
 includes one of them. It stops waiting after `sync_wait`, or when the electors that it waits for are being
 removed.
 
+A snapshot with memory rolls back a daemon that keeps running, and whose counter can catch up with the lost
+one. Three more rules cover that:
+
+- A witness reports the counter that it had before the first request with a given ID. So once a witness has
+  responded, the daemon sends it the next counter with a new random ID, which a snapshot cannot contain.
+- Each ping carries the counter, and a witness that has a higher one says so.
+- At a sign of a revert, the daemon queries its witnesses immediately (`recheck`).
+
 Witnesses are chosen by rendezvous hashing (Thaler and Ravishankar, 1998). So a daemon queries the same
 witnesses after a restart, and a member that joins or leaves changes at most one of them.
 """
@@ -33,17 +41,33 @@ witnesses after a restart, and a member that joins or leaves changes at most one
 from __future__ import annotations
 
 import math
+from collections import deque
 from collections.abc import Iterable
+from dataclasses import dataclass, replace
 from functools import lru_cache, partial
 from hashlib import blake2b
 from heapq import nlargest
+from random import Random
 
+from ring.address import format_range
 from ring.ring import Peer
 from weaveipam.core.decisions.acceptor import AcceptorState
-from weaveipam.core.protocol.effects import Durability, Persist, Report, SendMessage, Step, TakeNewIdentity
+from weaveipam.core.protocol.effects import (
+    Durability,
+    Notify,
+    Persist,
+    Report,
+    SendMessage,
+    Step,
+    TakeNewIdentity,
+)
 from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.identity import WitnessReply, WitnessRequest
+from weaveipam.core.protocol.messages.membership import Ping
+from weaveipam.core.protocol.notifications import Loss
 from weaveipam.core.protocol.records import RecordKey, RollbackMark
+from weaveipam.core.protocol.requests.history import Transition
+from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.membership_view import MembershipView, MemberView, as_identity
 from weaveipam.core.state.readiness import Readiness
@@ -61,6 +85,22 @@ REPEAT_S = 5.0
 """Seconds until a counter is retransmitted to a witness that has not responded."""
 WITNESS_CHECK_S = 10.0
 """Seconds between two checks of whether the witnesses have changed."""
+RECHECK_S = 5.0
+"""Seconds after a sign of a revert during which requests to witnesses are retransmitted quickly."""
+RECENT_MAX = 1000
+"""The most allocations that are reported after a revert."""
+_WHY_OUTDATED = "members know of allocations that its store lacks, so it was restored from an older copy"
+
+
+@dataclass(slots=True)
+class _Inquiry:
+    """The requests to one witness that have the same ID."""
+
+    process: int
+    """The ID, which is sent as `WitnessRequest.process`."""
+    baseline: int
+    """The counter when the ID was chosen. A witness that had a higher one before proves a rollback."""
+    has_response: bool = False
 
 
 class RollbackWitness:
@@ -73,7 +113,9 @@ class RollbackWitness:
         membership: MembershipView,
         process: int,
         readiness: Readiness | None = None,
+        entropy: Random | None = None,
     ) -> None:
+        self._entropy = entropy or Random(process)
         self._me = me
         self._readiness = readiness or Readiness()
         self._state: AcceptorState | None = None
@@ -106,6 +148,13 @@ class RollbackWitness:
         """The counters that this daemon stores as a witness, by daemon name."""
         self._confirmed_counters: dict[Peer, int] = {}
         """The counter that each member has confirmed to this process."""
+        self._inquiries: dict[str, _Inquiry] = {}
+        """The current inquiry of each member that has been asked, by name."""
+        self._recent: deque[tuple[int, Allocation]] = deque(maxlen=RECENT_MAX)
+        """The latest allocations that relied on the disk, each with the counter at that time."""
+        self._recheck_until = -math.inf
+        """Until when requests are retransmitted every `_recheck_pause_s`; `-math.inf` afterwards."""
+        self._recheck_pause_s = 0.0
         self._last_senders: dict[str, tuple[int, int | None]] = {}
         """
         By daemon name: the process that last sent a counter, and the counter that was stored before it did.
@@ -116,7 +165,7 @@ class RollbackWitness:
         """
         When to check next that all witnesses know the counter.
 
-        `wake_at` does not include this time, because other timers wake the daemon often enough.
+        `wake_at` includes this time only after `recheck`, because other timers wake the daemon often enough.
         """
 
     @property
@@ -189,7 +238,8 @@ class RollbackWitness:
     @property
     def wake_at(self) -> float:
         """When `wake` is next due, in seconds on the monotonic clock."""
-        return min(self._raise_at, self.doubt_until) if self.doubt_until > -math.inf else self._raise_at
+        doubt_at = self.doubt_until if self.doubt_until > -math.inf else math.inf
+        return min(self._raise_at, doubt_at, self._send_at if self._recheck_until > -math.inf else math.inf)
 
     def raise_soon(self, now: float) -> None:
         """Schedules an increment within `rollback_counter_s`, after a write with `raises_counter`."""
@@ -210,31 +260,67 @@ class RollbackWitness:
                 and bool(self._confirmed_counters)
                 and (self._proven == self._counter or self.known)
             )
+            self._renew_inquiries()
             self._counter += 1
             self._proven = self._counter if proven and not self._is_in_doubt else self._proven
             steps.append(Persist((RollbackMark(self._me, self._counter, self._proven),), (), Durability.HOST))
             self._send_at = now
         if self._send_at <= now:
-            requests = self.ask()
-            repeat_s = self._settings.inquiry_s if self._is_in_doubt else REPEAT_S
-            self._send_at = now + (repeat_s if requests else WITNESS_CHECK_S)
-            steps += requests
+            steps += self._send_counter(now)
         return steps
+
+    def _send_counter(self, now: float) -> list[SendMessage]:
+        """Sends the counter to the members that have not confirmed it, and schedules the next attempt."""
+        requests = self.ask()
+        if now < self._recheck_until:  # even without requests, because a witness may be about to reappear
+            self._send_at = now + self._recheck_pause_s
+            return requests
+        self._recheck_until = -math.inf
+        repeat_s = self._settings.inquiry_s if self._is_in_doubt else REPEAT_S
+        self._send_at = now + (repeat_s if requests else WITNESS_CHECK_S)
+        return requests
+
+    def recheck(self, now: float, delay_s: float) -> None:
+        """Queries the witnesses again after a sign of a revert. Overload delays responses by `delay_s`."""
+        if not self._readiness.trusts_disk:
+            return  # `Startup` is querying them
+        self._renew_inquiries()
+        self._send_at, self._recheck_until = now, now + RECHECK_S
+        self._recheck_pause_s = self._settings.inquiry_s + delay_s
+
+    def _renew_inquiries(self) -> None:
+        """Chooses a new ID for each member that has responded. The others may yet expose the old baseline."""
+        if not self._readiness.trusts_disk:
+            return
+        renewed = _Inquiry(self._entropy.getrandbits(64), self._counter)
+        for name, inquiry in self._inquiries.items():
+            if inquiry.has_response:
+                self._inquiries[name] = replace(renewed)
+
+    def _inquiry(self, name: str) -> _Inquiry:
+        return self._inquiries.setdefault(name, _Inquiry(self._process, self._initial_counter))
+
+    def stamp(self, ping: Ping) -> Ping:
+        """Adds the counter to an outgoing ping."""
+        return replace(ping, counter=self._counter) if self._readiness.trusts_disk else ping
 
     def ask(self, count: int = WITNESSES) -> list[SendMessage]:
         """Sends the counter to the first `count` witnesses and the other electors, unless they know it."""
         electors = (as_identity(elector, self._membership) for elector in sorted(self._electors - {self._me}))
         present = (elector for elector in electors if elector is not None and elector.present)
-        recipients = {witness.peer: witness for witness in (*self._witnesses(count), *present)}
+        witnesses = {witness.peer: witness for witness in self._witnesses(count)}
         unaware = (
-            witness
-            for peer, witness in recipients.items()
+            member
+            for peer, member in (witnesses | {elector.peer: elector for elector in present}).items()
             if self._confirmed_counters.get(peer) != self._counter
+            or (peer in witnesses and not self._inquiry(peer.name).has_response)
         )
         return [
             SendMessage(
                 member.endpoint,
-                WitnessRequest(self._counter, self._proven, self._process, member.peer.name),
+                WitnessRequest(
+                    self._counter, self._proven, self._inquiry(member.peer.name).process, member.peer.name
+                ),
             )
             for member in unaware
         ]
@@ -255,9 +341,19 @@ class RollbackWitness:
         """Whether any member has responded, even if it is not a witness."""
         return bool(self._confirmed_counters)
 
-    def receive_reply(self, header: Header, reply: WitnessReply, *, serving: bool) -> list[TakeNewIdentity]:
+    def is_current(self, header: Header, reply: WitnessReply) -> bool:
+        """Returns whether a reply is for the latest requests to its sender, which have the same ID."""
+        return reply.process == self._inquiry(header.sender.name).process
+
+    def receive_other_reply(self, header: Header, reply: WitnessReply) -> list[Step]:
+        """Handles a reply that is not current. It confirms nothing, but a higher counter is still a proof."""
+        if reply.identity == self._me and reply.counter > self._counter and self._readiness.trusts_disk:
+            return self.end_outdated_identity(_WHY_OUTDATED, header.sender)
+        return []
+
+    def receive_reply(self, header: Header, reply: WitnessReply, *, serving: bool) -> list[Step]:
         """
-        Handles a witness's reply, and returns `TakeNewIdentity` if it shows that this disk is outdated.
+        Handles a current reply, and returns `TakeNewIdentity` if it shows that this disk is outdated.
 
         The disk is also outdated if the witness knows a later identity of this daemon. That is ignored once
         this daemon serves requests, because two daemons with the same name would otherwise keep replacing
@@ -271,24 +367,51 @@ class RollbackWitness:
             ]
         if reply.identity != self._me:
             return []
-        # The disk is outdated if the witness had a higher counter before this process started, or has one
-        # now.
-        lost = reply.before is not None and reply.before > self._initial_counter
+        # The disk is outdated if the witness had a higher counter before the inquiry, or has one now.
+        inquiry = self._inquiry(header.sender.name)
+        lost = reply.before is not None and reply.before > inquiry.baseline
         if lost or reply.counter > self._counter or reply.proven > self._proven:
-            why = (
-                "members know of allocations that its store lacks, so its disk was restored from an older "
-                "copy"
-            )
-            return [TakeNewIdentity(why)]
-        self.confirmed = self.confirmed or reply.before == self._initial_counter
+            return self.end_outdated_identity(_WHY_OUTDATED, header.sender)
+        inquiry.has_response = True
+        if inquiry.process == self._process and reply.before == self._initial_counter:
+            self.confirmed = True
         self._confirmed_counters[header.sender] = reply.counter
         self._update_doubt()
         return []
+
+    def note_allocations(self, transitions: Iterable[Transition]) -> None:
+        """Remembers new allocations, so that they can be reported if the daemon turns out to be outdated."""
+        if self._readiness.trusts_disk:
+            self._recent.extend((self._counter, it.allocation) for it in transitions if it.ending is None)
+
+    def end_outdated_identity(self, why: str, witness: Peer | None = None) -> list[Step]:
+        """
+        Returns the steps after the proof of a rollback: a report of possible duplicates, and a new identity.
+
+        The moment of the rollback is unknown, so the report lists the allocations since the last counter
+        that `witness` has confirmed, or that any member has if the proof is not a witness's reply.
+        """
+        confirmed = self._confirmed_counters
+        since = max(confirmed.values(), default=0) if witness is None else confirmed.get(witness, 0)
+        subjects = [_describe(allocation) for counter, allocation in self._recent if counter >= since]
+        steps: list[Step] = [Notify(Loss("allocated-after-revert", subject)) for subject in subjects]
+        if subjects:
+            steps.append(Report.error("allocated-after-revert", allocations=", ".join(subjects)))
+        return [*steps, TakeNewIdentity(why)]
 
     def _witnesses(self, count: int) -> list[MemberView]:
         return nlargest(count, self._membership.alive(), key=lambda member: self._weight(member.peer.name))
 
     # Acting as a witness for other daemons
+
+    def check_ping(self, header: Header, ping: Ping) -> list[SendMessage]:
+        """Tells the sender of a ping if this daemon stores a higher counter for it."""
+        stored = self._stored_counters.get(header.sender.name)
+        if stored is None or stored.peer != header.sender or ping.counter is None:
+            return []
+        if ping.counter >= stored.counter:
+            return []
+        return [SendMessage(header.endpoint, WitnessReply(stored.peer, stored.counter, 0, stored.proven))]
 
     def receive_counter(
         self, header: Header, request: WitnessRequest
@@ -326,6 +449,11 @@ class RollbackWitness:
         self._stored_counters[peer.name] = updated
         # No fsync is needed: if this host fails, two other witnesses still have the counter.
         return [Persist((updated,), (), Durability.PROCESS), response]
+
+
+def _describe(allocation: Allocation) -> str:
+    addresses = " and ".join(format_range(address.family, address.range) for address in allocation.addresses)
+    return f"{allocation.key} ({addresses})"
 
 
 def _weight(me: str, name: str) -> bytes:

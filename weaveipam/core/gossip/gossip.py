@@ -131,6 +131,8 @@ class Gossip:
         self.profiles = Profiles(self.members, settings, rng)
         self._last_burst_at = now - settings.rumour_interval_s
         """When the last burst of rumours was sent."""
+        self.interruptions = 0
+        """How often this daemon has stalled, or has refuted a rumour about itself."""
         self._has_woken = False
         """Whether `wake` has been called before. A late first call does not count as a stall."""
         self._stall_s = 0.0
@@ -163,6 +165,11 @@ class Gossip:
     def health(self) -> int:
         """This daemon's health score, from 0 (good) to `health_max` (Lifeguard, section IV-A)."""
         return self._probe.health
+
+    @property
+    def missed_acks(self) -> int:
+        """How many of this daemon's regular pings were not acknowledged in time."""
+        return self._probe.missed_acks
 
     def wake(self, digest: Digest, now: float) -> list[Effect]:
         """Runs the timers that are due. Calling it early is harmless."""
@@ -443,6 +450,7 @@ class Gossip:
             self._drop(change.after)  # the entry was corrupted in memory, and must not be spread
             return []
         if change.after.peer == me:
+            self.interruptions += 1
             self._rumours.add(change.after.rumour())
             if rumour.state is MemberState.SUSPECT:
                 self._probe.worsen()
@@ -483,6 +491,7 @@ class Gossip:
     def _report_stall(self, stall_s: float, now: float) -> list[Report]:
         """Returns a rate-limited report if this daemon has stalled or its clock has jumped."""
         if self._has_woken and stall_s > self._settings.probe_interval_s:
+            self.interruptions += 1
             self._stall_s = max(self._stall_s, stall_s)
         self._has_woken = True
         if not self._stall_s or now < self._stall_reported_at + STALL_REPORT_INTERVAL_S:

@@ -131,6 +131,8 @@ class FailureDetector:
         """The names in `_order`, as a set."""
         self._health = 0
         self.lateness = Lateness(settings.probe_interval_s)
+        self.missed_acks = 0
+        """How many pings of a round were not acknowledged in time."""
         self._miss_rate = 0.0
         """
         A moving average of the fraction of pings to live members that are not acknowledged in time.
@@ -254,6 +256,7 @@ class FailureDetector:
         """Returns all pings, ping requests and nacks that are due."""
         sends: list[SendMessage] = []
         if self._pending is not None and self._pending.helpers_at <= now:
+            self.missed_acks += 1
             sends += self._ask_helpers(self._pending, digest)
         if self._round_at <= now:
             sends += self._next_round(digest, now)

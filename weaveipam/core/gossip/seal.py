@@ -11,7 +11,8 @@ and tag. The header contains:
 
 Each session has its own key, which is derived from the cluster's key. The nonce is the counter, so it is
 unique within a session. A daemon begins a new session every time it starts, so a crash cannot cause a nonce
-to be reused. The sender's name and the cluster ID are part of the encrypted content.
+to be reused, and at every sign that its memory was reverted to a snapshot (`node/reverts.py`). The sender's
+name and the cluster ID are part of the encrypted content.
 
 `replay` uses the counter to reject packets that have been received before.
 """
@@ -59,8 +60,12 @@ records of 2^10 blocks), which leaves an attacker an advantage of 2^-57.
 """
 BLOCKS_MAX: Final = 1 << 34
 """The most 16-byte blocks in one session, which is 256 GiB."""
-CIPHERS_MAX: Final = 1 << 15
-"""The number of session ciphers that the process caches."""
+CIPHERS_MAX: Final = 1 << 12
+"""
+The number of session ciphers that the process caches, which take 5 MB.
+
+Members on a lossy network often begin new sessions, so the cache fills up even in a small cluster.
+"""
 
 # `_DERIVATION` separates session keys from other uses of the hash, and the padding extends the counter to
 # AES-GCM's 12-byte nonce.
@@ -135,8 +140,7 @@ class Seal:
     """
 
     def __init__(self, ring: KeyRing, session: bytes) -> None:
-        self._datagrams = _ChannelSession(session)
-        self._streams = _ChannelSession(_derive_session(session, b"weaveipam stream"))
+        self.begin_session(session)
         self._has_session = len(session) == SESSION_BYTES
         self._replay = ReplayWindows()
         self._keys: dict[bytes, Key] = {}
@@ -144,6 +148,11 @@ class Seal:
         """Whether unencrypted packets are accepted."""
         self.ring = ring
         self.use(ring)
+
+    def begin_session(self, session: bytes) -> None:
+        """Encrypts all further packets in a new session. `session` is random, as in the constructor."""
+        self._datagrams = _ChannelSession(session)
+        self._streams = _ChannelSession(_derive_session(session, b"weaveipam stream"))
 
     def use(self, ring: KeyRing) -> None:
         """Replaces the key ring. Replays of packets that arrived under the old keys are still rejected."""

@@ -14,6 +14,7 @@ from weaveipam.core.protocol.requests import Query, Request
 from weaveipam.core.protocol.requests.allocation import Allocate, Collect, GetAllocations, Lookup, Release
 from weaveipam.core.protocol.requests.conflicts import GetCheck, GetConflicts
 from weaveipam.core.protocol.requests.remote import GetReport
+from weaveipam.core.protocol.requests.settings import NoteResume
 from weaveipam.core.state.local_state import LocalState
 
 _READS_ALLOCATIONS = (GetAllocations, Lookup, GetCheck, GetConflicts, GetReport)
@@ -49,6 +50,8 @@ class DeferredRequests:
 
     def _is_independent(self, request: Request) -> bool:
         """Returns whether a request is unaffected by inherited allocations, as an ordinary pod's is."""
+        if isinstance(request, NoteResume):
+            return True  # it must precede the next packet
         if isinstance(request, Query):
             return not isinstance(request, _READS_ALLOCATIONS)
         if not isinstance(request, Allocate | Release) or request.key is None:

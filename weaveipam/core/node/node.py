@@ -31,6 +31,7 @@ Two rules hold for every component:
 | `Queries` | serve read-only requests |
 | `RemoteRequests` | forward the requests of this daemon's clients to other members |
 | `PacketSecurity`, `Packets` | encrypt, decrypt, encode and decode packets |
+| `RevertGuard` | react to signs of a revert to a snapshot with memory |
 | `IdentityChange` | replace the identity after a leave, a removal or a disk rollback |
 """
 
@@ -59,6 +60,7 @@ from weaveipam.core.node.losses import LossDetector
 from weaveipam.core.node.packets import Packets
 from weaveipam.core.node.queries import Queries
 from weaveipam.core.node.remote_requests import RemoteRequests
+from weaveipam.core.node.reverts import RevertGuard
 from weaveipam.core.node.splits import Splits
 from weaveipam.core.node.startup import Startup
 from weaveipam.core.protocol import codec
@@ -117,6 +119,7 @@ from weaveipam.core.protocol.requests.remote import (
 from weaveipam.core.protocol.requests.settings import (
     ConfirmDisk,
     GetKeyring,
+    NoteResume,
     SetCordoned,
     SetEndpoint,
     SetKeyring,
@@ -172,7 +175,10 @@ class Node:
         self._security = security = PacketSecurity(settings.keyring, settings.session)
         self._packets = packets = Packets(me, settings.endpoint, security, gossip)
         members, process = gossip.members, gossip.duplicates.process
-        self._manager = manager = AddressManager(me, settings.allocation, members, rng, process, self._advise)
+        entropy = settings.entropy or Random(f"{settings.session.hex()}/{process}")
+        manager = AddressManager(me, settings.allocation, members, rng, process, self._advise, entropy)
+        self._manager = manager
+        self._reverts = RevertGuard(gossip, security, manager.rollback, entropy)
         self._local, readiness = manager.local, manager.readiness
         decisions = DecisionMember(me, settings.allocation, members, self._local, rng, readiness)
         self._decisions = decisions
@@ -415,6 +421,8 @@ class Node:
         if isinstance(probe, Ping):  # these messages travel in the same packet as the ack
             steps += [*self._splits.compare(header, now), *self._decisions.candidacies.repeat(header)]
             steps += self._losses.query_candidacy(header, now)
+            if self._gossip.duplicates.holder(header) is None:
+                steps += self._manager.rollback.check_ping(header, probe)
         return steps
 
     def _receive_from_own_identity(
@@ -473,6 +481,9 @@ class Node:
             self._local.set_object_labels(request.labels)
         elif isinstance(request, SetProfile):
             steps += self._gossip.profiles.publish(request.content)
+        elif isinstance(request, NoteResume):
+            self._reverts.note_resume(now)
+            steps.append(Report.info("host-resumed", sign=request.sign))
         elif isinstance(request, ConfirmDisk):
             steps += self._startup.confirm_disk(request.by)
         elif isinstance(request, SetCordoned):
@@ -543,6 +554,7 @@ class Node:
         steps, self._restore_steps = [*self._restore_steps, *steps], []
         if self._joiner.genesis is not None and all(map(_keeps_identity, steps)):
             steps += self._consequences(now)
+        self._reverts.follow(now)
         write = self._write(steps)
         if write and any(record.raises_counter for record in write[0].put):
             self._manager.rollback.raise_soon(now)
@@ -579,13 +591,12 @@ class Node:
         allocations = self._local.allocations
         if allocations.transitions:
             effects.append(NoteHistory(tuple(allocations.transitions)))
+            self._manager.rollback.note_allocations(allocations.transitions)
             allocations.transitions = []
         for target, group in groupby(steps, _target):
             if target is not None:
                 endpoint, stream = target
-                messages = [
-                    self._splits.stamp(step.message) for step in group if isinstance(step, SendMessage)
-                ]
+                messages = [self._stamp(step.message) for step in group if isinstance(step, SendMessage)]
                 effects += self._packets.sends(endpoint, messages, stream=stream)
                 continue
             for step in group:
@@ -601,6 +612,10 @@ class Node:
                     case Report() | Notify() | ReadHistory():
                         effects.append(step)
         return effects
+
+    def _stamp(self, message: Message) -> Message:
+        """Adds the fields to an outgoing message that the component which sends it does not know."""
+        return self._manager.rollback.stamp(message) if type(message) is Ping else self._splits.stamp(message)
 
 
 def _keeps_identity(step: Step) -> bool:

@@ -195,8 +195,8 @@ class Startup:
                 return self._receive_synced(header, now) if synced else ()
             case WitnessRequest():
                 return self._receive_counter(header, message) if duplicates.holder(header) is None else ()
-            case WitnessReply() if message.process != duplicates.process:
-                return ()  # a reply to the previous process
+            case WitnessReply() if not self._manager.rollback.is_current(header, message):
+                return self._manager.rollback.receive_other_reply(header, message)
             case WitnessReply():
                 duplicates.note_admission(header)
                 response = self._manager.rollback.receive_reply(

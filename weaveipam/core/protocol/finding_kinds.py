@@ -44,6 +44,7 @@ _NAMES = {
     Kind("cluster", "info"): "different-version",
     Kind("data", "critical", "WeaveipamDataMayBeLost"): """
         store-damaged store-cut records-may-be-lost allocation-lost name-lost previous-allocations
+        allocated-after-revert
     """,
     Kind("network", "critical", "WeaveipamOutage"): """
         packets-lost large-packets-lost pod-cut-off kube-proxy-rules-flushed service-address-conflict

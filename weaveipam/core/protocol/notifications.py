@@ -46,7 +46,9 @@ class KeyMismatch:
     """A packet has shown that its sender uses different encryption keys than this node."""
 
 
-LossKind: TypeAlias = Literal["store-cut", "records-may-be-lost", "allocation-lost", "name-lost"]
+LossKind: TypeAlias = Literal[
+    "store-cut", "records-may-be-lost", "allocation-lost", "name-lost", "allocated-after-revert"
+]
 """The kind of problem that `weaveipam check` reports for a loss."""
 
 

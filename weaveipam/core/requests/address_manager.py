@@ -24,7 +24,7 @@ from ring.address import Range
 from ring.ring import Peer
 from weaveipam.core.forming.new_identity import find_lost_statement
 from weaveipam.core.forming.rollback import RollbackWitness
-from weaveipam.core.protocol.effects import Notify, Reply, Report, SendMessage, Step, TakeNewIdentity
+from weaveipam.core.protocol.effects import Notify, Reply, Report, SendMessage, Step
 from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.anti_entropy import Ownership
 from weaveipam.core.protocol.messages.membership import FreeHint
@@ -97,6 +97,7 @@ class AddressManager:
         rng: Random,
         process: int,
         advise: Advise = no_advice,
+        entropy: Random | None = None,
     ) -> None:
         self._membership = membership
         self._rng = rng
@@ -104,7 +105,7 @@ class AddressManager:
         self.readiness = self.local.readiness
         self.waiting = WaitingClients()
         self.donor = Donor(membership, rng, self.local)
-        self.rollback = RollbackWitness(me, settings, membership, process, self.readiness)
+        self.rollback = RollbackWitness(me, settings, membership, process, self.readiness, entropy)
         self.boot = BootCheck(settings.boot, self.readiness)
         self.reclaimer = Reclaimer(membership, rng, self.local, self.donor)
         self.leaver = Leaver(membership, rng, self.local, self.donor)
@@ -355,11 +356,9 @@ class AddressManager:
             text = describe_address_range(
                 ownership.ring.family, Range(forgotten_run.start, forgotten_run.stop)
             )
-            return [
-                TakeNewIdentity(
-                    f"members have a statement by this daemon about {text} that its own store lacks"
-                )
-            ]
+            return self.rollback.end_outdated_identity(
+                f"members have a statement by this daemon about {text} that its own store lacks"
+            )
         for addresses in change.gained:
             # A cordoned member also gives away addresses that were released recently, so they need a cooldown
             # here.

@@ -48,6 +48,11 @@ _ADVICE: Mapping[LossKind, str] = {
         "these sticky names get other addresses, because theirs were allocated to another key or removed "
         "from their pool: {}. Update DNS records and firewall rules that have the old addresses"
     ),
+    "allocated-after-revert": (
+        "this daemon was reverted to a snapshot, and made these allocations before it noticed: {}. Clients "
+        "that it served after the snapshot was taken may have the same addresses. Restart the listed "
+        "containers, and release and allocate the other keys again"
+    ),
 }
 """The message for each kind of loss, with a placeholder for the list of what was lost."""
 

@@ -62,7 +62,7 @@ class WitnessRequest:
     proven: int
     """The highest counter up to which the sender's disk is known to have lost no change."""
     process: int
-    """The ID of the sender's process."""
+    """The ID of the sender's process, or another random ID to get a new `WitnessReply.before`."""
     witness: str
     """The name of the witness. Any other receiver ignores the message."""
 
@@ -74,7 +74,11 @@ class WitnessReply:
     identity: Peer
     counter: int
     process: int
-    """The `process` of the request, so that the receiver can ignore replies from before its restart."""
+    """
+    The `process` of the request, so that the receiver can recognize replies from before its restart.
+
+    It is 0 in a response to a `Ping`.
+    """
     proven: int = 0
     """The highest proven counter that the witness has stored."""
     before: int | None = None

@@ -46,6 +46,8 @@ class Ping:
     hints: tuple[FreeHint, ...] = ()
     stream: bool = False
     """Whether the ping was sent over TCP. If so, the ack uses TCP too, because UDP may be blocked."""
+    counter: int | None = None
+    """The sender's rollback counter, if it is serving. A witness that has a higher one tells the sender."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -116,6 +116,14 @@ class ConfirmDisk:
     """The source of the confirmation, which is logged."""
 
 
+@dataclass(frozen=True, slots=True)
+class NoteResume:
+    """Tells the node that its host may just have resumed from a snapshot with memory."""
+
+    sign: str
+    """What the daemon has observed, for the log."""
+
+
 Setting: TypeAlias = (
     SetKeyring
     | SetJoin
@@ -128,6 +136,7 @@ Setting: TypeAlias = (
     | SetProfile
     | Join
     | ConfirmDisk
+    | NoteResume
 )
 """The requests that change a setting."""
 

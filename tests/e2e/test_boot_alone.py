@@ -37,12 +37,16 @@ WAIT_S = 90.0
 
 
 @pytest.fixture
-def cluster(own_api_server: ApiServer, tmp_path: Path) -> Iterator[AnnouncingCluster]:
-    """Two nodes that are ready."""
+def cluster(
+    request: pytest.FixtureRequest, own_api_server: ApiServer, tmp_path: Path
+) -> Iterator[AnnouncingCluster]:
+    """Two nodes that are ready, or as many as the fixture's parameter specifies."""
     if why := why_unavailable():
         pytest.skip(why)
     manifests = MANIFESTS.with_name("services")
-    with AnnouncingCluster(tmp_path, own_api_server.kubeconfig, 2, "test") as running:
+    with AnnouncingCluster(
+        tmp_path, own_api_server.kubeconfig, getattr(request, "param", 2), "test"
+    ) as running:
         running.install_controller()
         running.allow(manifests / "node-rights.yaml")
         running.allow(manifests / "controller-rights.yaml")
@@ -122,6 +126,35 @@ def test_the_survivor_serves_every_kind_of_client(cluster: AnnouncingCluster) ->
     for name, (prefix, *_) in POOLS.items():
         assert start_pod(kubelet, f"in-{name}", name).startswith(prefix)
     assert service_address(cluster, "new") != old_service
+
+
+@pytest.mark.parametrize("cluster", [4], indirect=True)
+def test_the_api_server_confirms_two_of_four_nodes(cluster: AnnouncingCluster) -> None:
+    """Two of four nodes do not confirm each other, but need no operator once the API server is up."""
+
+    def list_electors() -> list[str]:
+        return [it["name"] for it in cluster.daemons["node-1"].ask("GET", "/v1/decisions")["electors"]]
+
+    electors = wait_until(list_electors, accept=lambda names: len(names) >= 3, timeout_s=WAIT_S)
+    names = sorted(cluster.daemons.keys() - set(electors[:2]))  # at most half of the electors
+    minority = [cluster.daemons[name] for name in names]
+    for name, daemon in cluster.daemons.items():
+        if name in names:
+            daemon.kill()
+        else:
+            cluster.kill(name)
+
+    cluster.has_api_server = False
+    for daemon in minority:
+        boot(daemon)
+    assert "no confirmed member or majority responded" in minority[1].log.read_text()
+    assert not any(map(is_confirmed, minority))
+
+    cluster.has_api_server = True
+    cluster.start_controller(names[0])
+    wait_until(lambda: all(map(is_confirmed, minority)), timeout_s=WAIT_S)
+    for daemon in minority:
+        run(daemon, "allocate", "--key=vm")
 
 
 def test_a_snapshot_is_left_to_the_operator(cluster: AnnouncingCluster, tmp_path: Path) -> None:

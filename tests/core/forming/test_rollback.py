@@ -21,6 +21,7 @@ from weaveipam.core.protocol.messages.identity import WitnessReply, WitnessReque
 from weaveipam.core.protocol.messages.membership import Rumour
 from weaveipam.core.protocol.records import RollbackMark
 from weaveipam.core.protocol.values import Endpoint, MemberState
+from weaveipam.core.state.readiness import Readiness
 from weaveipam.core.state.settings import AllocationSettings
 
 ME = Peer("me", 5)
@@ -40,7 +41,7 @@ class World:
         self.members = Members(self.me, Endpoint("me", 1), 0.0)
         for name in self.names:
             self.hear(name, MemberState.ALIVE)
-        self.counters = RollbackWitness(self.me, SETTINGS, self.members, process=0)
+        self.counters = RollbackWitness(self.me, SETTINGS, self.members, 0, Readiness(admitted=True))
 
     def hear(self, name: str, state: MemberState) -> None:
         """Apply a rumour about a member."""

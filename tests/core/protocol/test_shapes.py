@@ -9,7 +9,7 @@ from typing import Any, get_args, get_origin, get_type_hints
 from weaveipam.core.protocol.codec import _MESSAGES
 from weaveipam.core.protocol.fields import encoded_fields
 
-SHAPES = "6a50be8e29b1d1e5"
+SHAPES = "00c36e028ec0e856"
 """
 The digest of the messages' shapes.
 

@@ -694,6 +694,15 @@ DEFECTS = (
         faults=(REVERT,),
     ),
     defect(
+        "restored-hosts-vouch",
+        "Hosts that were restored together confirm each other, although they are a minority.",
+        Mutation(RollbackWitness._reply, "not self._readiness.can_vouch", "False"),
+        caught_by="claim",
+        seed=1,
+        scenario="records-restored-together",
+        nodes=5,
+    ),
+    defect(
         "old-disk-trusted",
         "A daemon whose host has booted serves from its whole disk without a peer.",
         Mutation(BootCheck.restore, "self._stored.boot != self._boot", "False"),

@@ -26,6 +26,10 @@ decisions until enough other electors to form a quorum have responded. Every quo
 includes one of them. It stops waiting after `sync_wait`, or when the electors that it waits for are being
 removed.
 
+Hosts that were restored together agree with each other. So after a boot, the responses count only if one of
+them comes from a *voucher*, a member whose own disk is confirmed, or if they come from a majority of the
+electors, as after a power failure of the whole site.
+
 A snapshot with memory rolls back a daemon that keeps running, and whose counter can catch up with the lost
 one. Three more rules cover that:
 
@@ -121,6 +125,8 @@ class RollbackWitness:
         self._state: AcceptorState | None = None
         self._electors: frozenset[Peer] = frozenset()
         """All electors if this daemon is an elector, and otherwise empty."""
+        self._initial_electors: frozenset[Peer] = frozenset()
+        """The electors that were on disk when this process started."""
         self.doubt_until = -math.inf
         """
         When to stop waiting for other electors to confirm that no vote was lost; `-math.inf` afterwards.
@@ -140,6 +146,10 @@ class RollbackWitness:
 
         After a power failure, the first members to come back may not know that counter.
         """
+        self._has_voucher = False
+        """Whether a member whose own disk is confirmed has responded."""
+        self._voucher_knows_counter = True
+        """Like `confirmed`, but only the responses of such members count."""
         self._weight = lru_cache(COUNTERS_MAX)(partial(_weight, me.name))
         """
         Returns the rendezvous weight of a member name. Cached, because startup needs each one repeatedly.
@@ -177,6 +187,7 @@ class RollbackWitness:
         self._stored_counters = {record.peer.name: record for record in records}
         own_record = self._stored_counters.pop(self._me.name, None)
         self.confirmed = own_record is None or own_record.peer != self._me  # there is nothing to confirm
+        self._voucher_knows_counter = self.confirmed
         if own_record is not None and own_record.peer == self._me:
             self._counter, self._initial_counter, self._proven = (
                 own_record.counter,
@@ -196,7 +207,9 @@ class RollbackWitness:
     def follow(self, state: AcceptorState, now: float) -> None:
         """Tracks the acceptor's state, so that an elector raises its counter as soon as it has voted."""
         before, self._state = self._state, state
-        if before is not None and (state is before or state == before):
+        if before is None:
+            self._initial_electors = state.electors
+        elif state is before or state == before:
             return
         self._electors = state.electors if self._me in state.electors else frozenset()
         if before is not None and state.vote is not None and state.vote != before.vote:
@@ -306,13 +319,17 @@ class RollbackWitness:
 
     def ask(self, count: int = WITNESSES) -> list[SendMessage]:
         """Sends the counter to the first `count` witnesses and the other electors, unless they know it."""
-        electors = (as_identity(elector, self._membership) for elector in sorted(self._electors - {self._me}))
+        # In a minority, ask everyone again, because a member may have been confirmed since it responded.
+        asks_all = self.is_in_minority
+        asked_electors = self._state.electors if asks_all and self._state is not None else self._electors
+        electors = (as_identity(elector, self._membership) for elector in sorted(asked_electors - {self._me}))
         present = (elector for elector in electors if elector is not None and elector.present)
         witnesses = {witness.peer: witness for witness in self._witnesses(count)}
         unaware = (
             member
             for peer, member in (witnesses | {elector.peer: elector for elector in present}).items()
-            if self._confirmed_counters.get(peer) != self._counter
+            if asks_all
+            or self._confirmed_counters.get(peer) != self._counter
             or (peer in witnesses and not self._inquiry(peer.name).has_response)
         )
         return [
@@ -340,6 +357,25 @@ class RollbackWitness:
     def has_any_response(self) -> bool:
         """Whether any member has responded, even if it is not a witness."""
         return bool(self._confirmed_counters)
+
+    @property
+    def is_in_minority(self) -> bool:
+        """Whether the host has booted, and all members that have responded may be restored with it."""
+        return self.has_any_response and not (self._has_voucher or self._counts_every_response)
+
+    @property
+    def is_counter_vouched(self) -> bool:
+        """Whether the counter is `confirmed`, by a response that counts."""
+        return self._voucher_knows_counter or (self.confirmed and self._counts_every_response)
+
+    @property
+    def _counts_every_response(self) -> bool:
+        """Whether the host has not booted, or it and those that responded are a majority of the electors."""
+        if not self._readiness.may_be_outdated or self._state is None:
+            return True
+        # Half of the electors can be a quorum, and replace the other half. That proves nothing about disks.
+        electors = self._initial_electors.difference(self._state.config.former_peers) or self._state.electors
+        return 2 * len(electors.intersection((self._me, *self._confirmed_counters))) > len(electors)
 
     def is_current(self, header: Header, reply: WitnessReply) -> bool:
         """Returns whether a reply is for the latest requests to its sender, which have the same ID."""
@@ -373,8 +409,10 @@ class RollbackWitness:
         if lost or reply.counter > self._counter or reply.proven > self._proven:
             return self.end_outdated_identity(_WHY_OUTDATED, header.sender)
         inquiry.has_response = True
+        self._has_voucher |= not reply.may_be_outdated
         if inquiry.process == self._process and reply.before == self._initial_counter:
             self.confirmed = True
+            self._voucher_knows_counter |= not reply.may_be_outdated
         self._confirmed_counters[header.sender] = reply.counter
         self._update_doubt()
         return []
@@ -411,7 +449,7 @@ class RollbackWitness:
             return []
         if ping.counter >= stored.counter:
             return []
-        return [SendMessage(header.endpoint, WitnessReply(stored.peer, stored.counter, 0, stored.proven))]
+        return [self._reply(header, stored, 0)]
 
     def receive_counter(
         self, header: Header, request: WitnessRequest
@@ -427,11 +465,7 @@ class RollbackWitness:
         if stored is not None and stored.peer == peer:
             previous = stored
         if request.counter < previous.counter:  # a delayed request, or the sender's disk was rolled back
-            return [
-                SendMessage(
-                    header.endpoint, WitnessReply(peer, previous.counter, request.process, previous.proven)
-                )
-            ]
+            return [self._reply(header, previous, request.process)]
         # On the first request of a process, remember the counter that earlier processes left. All replies to
         # that process report it, so that it can compare the counter with its disk.
         if self._last_senders.get(peer.name, (0, None))[0] != request.process:
@@ -441,14 +475,20 @@ class RollbackWitness:
             )
         _, before = self._last_senders[peer.name]
         updated = RollbackMark(peer, request.counter, max(previous.proven, request.proven), request.process)
-        response = SendMessage(
-            header.endpoint, WitnessReply(peer, updated.counter, request.process, updated.proven, before)
-        )
+        response = self._reply(header, updated, request.process, before)
         if updated == stored:
             return [response]
         self._stored_counters[peer.name] = updated
         # No fsync is needed: if this host fails, two other witnesses still have the counter.
         return [Persist((updated,), (), Durability.PROCESS), response]
+
+    def _reply(
+        self, header: Header, mark: RollbackMark, process: int, before: int | None = None
+    ) -> SendMessage:
+        reply = WitnessReply(
+            mark.peer, mark.counter, process, mark.proven, before, not self._readiness.can_vouch
+        )
+        return SendMessage(header.endpoint, reply)
 
 
 def _describe(allocation: Allocation) -> str:

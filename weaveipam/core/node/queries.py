@@ -471,6 +471,7 @@ class Queries:
             duplicates=sum(duplicate.range.size for duplicate in conflicts.duplicates),
             closed=tuple(sorted(filter(self._local.trust.is_closed, owners))),
             disk_confirmed=not self._local.readiness.may_be_outdated,
+            is_in_minority=self._manager.rollback.is_in_minority,
         )
 
     def _routes(self, query: GetRouting, now: float) -> RoutingView:

@@ -10,8 +10,9 @@ and the disk may have been restored from a snapshot. So the node does two things
 
 The node starts serving once it has both replies. If no member replies, a node that was a member before serves
 alone after `sync_wait`. If its host has booted, it then allocates only from its boot reserve, and keeps
-asking until the replies confirm its disk (see `state/boot.py`). From then on, this module keeps trying to
-reach members that the node has lost contact with.
+asking until the replies confirm its disk (see `state/boot.py`). The same applies if only a minority of
+unconfirmed members replies. From then on, this module keeps trying to reach members that the node has lost
+contact with.
 """
 
 from __future__ import annotations
@@ -93,6 +94,8 @@ class Startup:
         """The endpoints to probe next. When the list is empty, it is refilled with all known endpoints."""
         self._synced_at = math.inf
         """When the first complete reply to a `Sync` arrived, or `math.inf` if none has."""
+        self._was_in_minority = False
+        """Whether only unconfirmed members, and no majority, had replied at the last check."""
         self._audit_at = 0.0
         self.began_at = math.inf
         """When this node joined or formed its cluster."""
@@ -228,7 +231,13 @@ class Startup:
             return []
         if self._readiness.trusts_disk or self._synced_at == math.inf:
             return []
-        timeout_s = self._settings.donor_timeout_s if rollback.confirmed else WITNESS_TIMEOUT_S
+        if rollback.is_in_minority:
+            self._was_in_minority = True
+            return []
+        if self._was_in_minority:  # the witnesses on the other side of the partition need time to reply
+            self._was_in_minority, self._synced_at = False, now
+            self._sync.doublings, self._sync.at = 0, now
+        timeout_s = self._settings.donor_timeout_s if rollback.is_counter_vouched else WITNESS_TIMEOUT_S
         has_timed_out = self._synced_at + timeout_s <= now
         if not (self._have_witnesses_confirmed() or (has_timed_out and rollback.has_any_response)):
             return []
@@ -237,7 +246,7 @@ class Startup:
     def _have_witnesses_confirmed(self) -> bool:
         """Returns whether all witnesses have replied, and no other member can know a later counter."""
         rollback = self._manager.rollback
-        if rollback.confirmed or not self._readiness.may_be_outdated:
+        if rollback.is_counter_vouched or not self._readiness.may_be_outdated:
             return rollback.confirmed and rollback.known
         # No witness has the counter on the disk if the power failed before the daemon had sent it.
         return rollback.known and not self._is_anybody_missing()
@@ -247,6 +256,7 @@ class Startup:
         steps = [*(self._manager.confirm_disk() if self._is_only_member() else ()), *self.serve(now)]
         if self._formation.endpoints():
             source = "member" if self._synced_at == math.inf else "witness of its counter"
+            source = "confirmed member or majority" if self._manager.rollback.is_in_minority else source
             addresses = "its boot reserve" if self._readiness.may_be_outdated else "the ranges on its disk"
             detail = f"no {source} responded; serving from {addresses}"
             steps.insert(0, Report.warning("serving-alone", detail=detail))
@@ -277,6 +287,8 @@ class Startup:
             ]
         if self._synced_at < math.inf and is_starting and now >= self._gossip.duplicates.refused_until:
             self._saw_no_member = False
+            if self._manager.rollback.is_in_minority:
+                self._sync.slow_down()  # a large minority must not flood the electors
             return [*self._manager.rollback.ask(WITNESSES_ASKED)]
         alive = [member.endpoint for member in members.alive()]
         endpoints = alive or self._formation.endpoints()

@@ -39,6 +39,16 @@ class Readiness:
         return self.serving and self.may_be_outdated
 
     @property
+    def can_vouch(self) -> bool:
+        """
+        Whether the daemon's response can confirm the disk of another host that has booted.
+
+        A new identity has no boot to confirm, but it may have kept a restored disk. So it must first be
+        admitted, which needs a quorum.
+        """
+        return self.admitted and not self.may_be_outdated
+
+    @property
     def voting(self) -> bool:
         """Whether the daemon takes part in decisions, admits members, and stores names."""
         return self.serving and not self.may_lack_votes

@@ -1,12 +1,14 @@
 """
 Lets the API server confirm the disk of a host that has booted, if no other member can.
 
-Without this, the survivor of a two-node cluster would serve only containers from its boot reserve (see
-`core/state/last_resort.py`). The disk is confirmed if both of these hold:
+Without this, the survivor of a two-node cluster, or any minority that has booted, would serve only containers
+from its boot reserve (see `core/state/last_resort.py`). The disk is confirmed if both of these hold:
 
 - No controller on another node renews its Lease. Otherwise the rest of the cluster is running behind a
   network partition, and could allocate the same addresses later, whatever it uses now.
 - No Service, and no pod on another node, uses an address that the disk lists as free.
+
+In a minority, this confirms the node of the leading controller, whose daemon then confirms the others.
 """
 
 from __future__ import annotations
@@ -40,7 +42,7 @@ async def confirm_disk(client: Client, ask: Ask, report: Callable[[Report], None
         status = await ask(GetStatus(only_pools=()))
         if isinstance(status, Status) and status.disk_confirmed:
             return
-        if not (isinstance(status, Status) and status.ready and status.members_alive == 1):
+        if not (isinstance(status, Status) and status.ready and _has_no_voucher(status)):
             await asyncio.sleep(POLL_S)
             continue
         with suppress(ApiError, ConfigError):  # `check` reports an unreachable API server
@@ -50,6 +52,11 @@ async def confirm_disk(client: Client, ask: Ask, report: Callable[[Report], None
                     return
                 await ask(ConfirmDisk(by="the API server"))
         await asyncio.sleep(RETRY_S)
+
+
+def _has_no_voucher(status: Status) -> bool:
+    """Returns whether the members that the daemon reaches, if any, cannot confirm its disk."""
+    return status.members_alive == 1 or status.is_in_minority
 
 
 async def _find_unknown_use(client: Client, ask: Ask) -> Use | None:

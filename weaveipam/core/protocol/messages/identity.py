@@ -85,6 +85,8 @@ class WitnessReply:
     """
     The counter that the witness knew before this process sent one, or None if it knew none or cannot tell.
     """
+    may_be_outdated: bool = False
+    """Whether the witness's own disk may be a snapshot too. Witnesses of 0.13.0 never say so."""
 
 
 PresenceMessage: TypeAlias = DuplicateNotice | PresenceQuery | PresenceReply

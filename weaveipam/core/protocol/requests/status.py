@@ -80,6 +80,8 @@ class Status:
     """The identities whose removal is decided, but that still own addresses, sorted."""
     disk_confirmed: bool = True
     """The opposite of `Readiness.may_be_outdated`."""
+    is_in_minority: bool = False
+    """Whether the disk is unconfirmed because only unconfirmed members, and no majority, have responded."""
 
 
 @dataclass(frozen=True, slots=True)

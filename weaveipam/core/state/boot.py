@@ -20,7 +20,7 @@ def why_unconfirmed(node: str, cause: str = "") -> str:
     """Explains that a request must wait until the disk of `node` is confirmed, and what to do."""
     return (
         f"{node} has booted, and no other member has confirmed that its disk is current. Until then, "
-        f"{cause or 'it serves only containers and repeated requests'}. Start another member, or check that "
+        f"{cause or 'it serves only containers and repeated requests'}. Start more members, or check that "
         "the gossip port (6783 by default) is open for UDP and TCP. If you are certain that the disk is not "
         "a snapshot and that the node was not removed, either of which would cause duplicate IPs, run "
         f"`weaveipam confirm-disk` on {node} instead."

@@ -581,6 +581,7 @@ _INTERNAL = {
         responses.PolicyUpdate,
         "Confirm that the kernel has a version of the NetworkPolicy rules, and wait for the next update.",
         {"after": parameters.VERSION, "wait": parameters.WAIT_FOR_CHANGE},
+        refusals=(404,),
         is_local=True,
         is_internal=True,
     ),

@@ -57,9 +57,10 @@ class BootReserve:
     def _add_containers(self, pool_slice: PoolSlice) -> None:
         """Adds the addresses of containers that started before the reserve grew, or with another identity."""
         local, owned = self._local, self._local.pools.spaces[pool_slice].owned
-        if self._owned.get(pool_slice) != owned:
-            self._owned[pool_slice] = owned
-            reserve = local.last_resort.of(local.pools, pool_slice).reserve
+        before, self._owned[pool_slice] = self._owned.get(pool_slice), owned
+        reserve = local.last_resort.of(local.pools, pool_slice).reserve
+        is_short = sum(it.size for it in reserve) < local.pools.spaces[pool_slice].used
+        if before is None or (before != owned and is_short):
             for addresses in subtract(self._containers(pool_slice), reserve):
                 local.last_resort.keep(pool_slice.ring, addresses, is_static=False)
 

@@ -42,9 +42,8 @@ LOSSES = ("rolled-back", "removed")
 """The ways in which a disk becomes old."""
 
 
-def play(stage: SimulatedStage, seed: str, nodes: int, fault_names: Sequence[str], loss: str) -> None:
-    """Executes and checks a run with the given transient faults, and one of the `LOSSES`."""
-    rng, records = Random(f"{seed}/old-disk"), stage.records
+def start_cluster(stage: SimulatedStage, seed: str, nodes: int) -> RecordWorkload:
+    """Forms a cluster, lets it gather its headroom, and starts its clients."""
     stage.form(nodes)
     stage.phases.begin_scenario(is_scripted=False)
     stage.fault_state.seeds = tuple(stage.names[: stage.world.layout.seeds])
@@ -52,6 +51,13 @@ def play(stage: SimulatedStage, seed: str, nodes: int, fault_names: Sequence[str
     stage.clients.load(ClientBehaviour(adds_per_s=0.5, hold_s=6.0))
     workload = RecordWorkload(stage, Random(f"{seed}/record-clients"))
     workload.start()
+    return workload
+
+
+def play(stage: SimulatedStage, seed: str, nodes: int, fault_names: Sequence[str], loss: str) -> None:
+    """Executes and checks a run with the given transient faults, and one of the `LOSSES`."""
+    rng, records = Random(f"{seed}/old-disk"), stage.records
+    workload = start_cluster(stage, seed, nodes)
 
     if rng.random() < REBOOT_CHANCE:
         rebooted = rng.choice(stage.names)

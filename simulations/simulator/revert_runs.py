@@ -18,9 +18,9 @@ from collections.abc import Sequence
 from random import Random
 
 from simulations.simulator.faults.recoveries import is_witnessed
-from simulations.simulator.record_runs import WITNESS_S, RecordWorkload, inject_faults
+from simulations.simulator.old_disk_runs import start_cluster
+from simulations.simulator.record_runs import WITNESS_S, inject_faults
 from simulations.simulator.simulated_stage import SimulatedStage
-from simulations.simulator.workloads.clients import ClientBehaviour
 from simulations.simulator.world.machine import Machine, RequestResult
 from simulations.simulator.world.memory import RecordedNode
 from weaveipam.core.forming.rollback import WITNESSES
@@ -35,8 +35,6 @@ DETECTION_ROUNDS = 4
 """The probe rounds within which a daemon without a sign must notice it, because it has pinged a witness."""
 HEALING_S = 60.0
 """Seconds within which the two sides of a healed partition find each other."""
-HEADROOM_S = 10.0
-"""Seconds in which a new member gathers its headroom."""
 STEP_S = 0.01
 
 
@@ -44,13 +42,7 @@ def play(stage: SimulatedStage, seed: str, nodes: int, fault_names: Sequence[str
     """Executes and checks a run with the given transient faults."""
     rng, records = Random(f"{seed}/revert"), stage.records
     stage.world.restore = RecordedNode.record
-    stage.form(nodes)
-    stage.phases.begin_scenario(is_scripted=False)
-    stage.fault_state.seeds = tuple(stage.names[: stage.world.layout.seeds])
-    stage.run(HEADROOM_S)
-    stage.clients.load(ClientBehaviour(adds_per_s=0.5, hold_s=6.0))
-    workload = RecordWorkload(stage, Random(f"{seed}/record-clients"))
-    workload.start()
+    workload = start_cluster(stage, seed, nodes)
     if not records.recover():
         return
 

@@ -45,7 +45,7 @@ spec: {ranges: ["fd00:32::/64"]}
 
 @pytest.fixture
 def user(tmp_path: Path) -> Iterator[User]:
-    """A user of two nodes, who has installed the pod network with the README's command."""
+    """A shell for a two-node cluster whose pod network was installed with the README's command."""
     pattern = r"^helm install .*\\\n.*podNetwork.enabled=true.*"
     (install,) = re.findall(pattern, (ROOT / "README.md").read_text(), re.MULTILINE)
     with user_of_new_cluster("first-packet", 2, tmp_path) as user:

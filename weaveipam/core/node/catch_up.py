@@ -66,7 +66,7 @@ RetryableRequest: TypeAlias = Allocate | Change | GetPools
 
 
 class _State(Enum):
-    """What this daemon knows about a held response."""
+    """Whether a delayed response can be sent yet."""
 
     ASKING = auto()
     """Too few electors have replied to tell whether it has missed a decision."""

@@ -154,8 +154,10 @@ def test_podman_containers_from_installation_to_uninstallation(hosts: list[Syste
     a.run("podman run -d --name once --network weaveipam busybox sleep 3600")
     for host in hosts:
         host.close()
-    for host in hosts:
-        host.power_on()
+    b.power_on()
+    assert allocated(b) == {"db": addresses["db"]}, "a host that boots alone starts its containers"
+    assert b.run("podman inspect --format '{{.State.Status}}' db") == "running"
+    a.power_on()
     assert require_connected(hosts)["db"] == addresses["db"]
     require_health(hosts)
 
@@ -175,8 +177,8 @@ def test_podman_containers_from_installation_to_uninstallation(hosts: list[Syste
 @pytest.mark.timeout(600)
 @needs(docker="docker.io")
 def test_docker_gets_addresses_from_its_unit(hosts: list[SystemdHost]) -> None:
-    """The hardened driver serves Debian's Docker, also when Docker starts its containers at boot."""
-    a = hosts[0]
+    """The hardened driver serves Debian's Docker, also when its host boots while the other host is down."""
+    a, b = hosts
     install(hosts)
     (unit, *_) = files("docker.md", "console")
     pool, containers, remove = sections(DOCS / "docker.md")["Set up"]
@@ -187,6 +189,7 @@ def test_docker_gets_addresses_from_its_unit(hosts: list[SystemdHost]) -> None:
     a.run(pool)
     a.run(containers.replace("eth0", INTERFACE).replace(" -d ", " -d --restart always --stop-signal KILL "))
 
+    b.close()
     for switch_off in (a.shut_down, a.close):
         switch_off()
         a.power_on()
@@ -195,6 +198,7 @@ def test_docker_gets_addresses_from_its_unit(hosts: list[SystemdHost]) -> None:
         a.repeat("test $(weaveipam allocations | grep -cE ' (web|db) ') = 2")
         assert {"web": web, "db": db}.items() <= allocated(a).items()
         assert db == "192.168.7.200"
+    b.power_on()
     a.run(remove)
     assert allocated(a) == {}
     require_health(hosts)

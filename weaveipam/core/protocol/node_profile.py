@@ -157,6 +157,14 @@ class NodeProfile(NamedTuple):
     """Why the node is unfit. None until the daemon has judged it, which differs from an empty verdict."""
     prerequisites: tuple[str, ...] = ()
     """The prerequisites for serving addresses that the node has now (see `fitness`)."""
+    draining: frozenset[Address] = frozenset()
+    """The layer 2 addresses that the node has given up, while it may still serve connections to them."""
+    can_forward: bool = False
+    """Whether the node can keep TCP connections open when an address moves to it or away from it."""
+    offered: Address | None = None
+    """The address that the node is handing over to its home node."""
+    knows_homes: bool = False
+    """Whether the daemon elects by homes. COMPAT(0.13.0, running): that release prefers endpoints."""
 
     def with_local(self, **changes: Any) -> NodeProfile:
         """Returns the profile with some attributes of `local` replaced."""
@@ -178,6 +186,8 @@ def profile_to_document(profile: NodeProfile) -> dict[str, Any]:
     document = values | {
         **{key: list(map(str, values[key])) for key in ("gateways", *_PROBED, *_HEARD)},
         "held": sorted(map(str, profile.local.held)),
+        "draining": sorted(map(str, profile.draining)),
+        "offered": str(profile.offered),
         "links": list(map(_format_link, profile.links)),
         # COMPAT(0.12.0, running): that release reads a MAC address only if it is wrapped in a list.
         "conflicts": {str(address): [hardware] for address, hardware in profile.conflicts.items()},
@@ -218,6 +228,10 @@ def profile_from_document(document: Any) -> NodeProfile:
             bond_ports=tuple(_require_type(str, hardware) for hardware in values["bond_ports"]),
             faults=None if values["faults"] is None else tuple(map(_parse_fault, values["faults"])),
             prerequisites=tuple(_require_type(str, name) for name in values["prerequisites"]),
+            draining=frozenset(map(_parse_address, values["draining"])),
+            can_forward=_require_type(bool, values["can_forward"]),
+            offered=values["offered"] and _parse_address(values["offered"]),
+            knows_homes=_require_type(bool, values["knows_homes"]),
             probe_results=ProbeResults(
                 silences=_require_type(int, values["silences"]),
                 **{key: tuple(map(_parse_address, values[key])) for key in _PROBED},
@@ -302,7 +316,7 @@ def encode_profile(profile: NodeProfile, bytes_max: int) -> bytes:
     Encodes a profile for gossip, in at most `bytes_max` bytes.
 
     If the profile is too large, even when compressed, it first loses redundant interface addresses, then the
-    addresses of its faults, then its terms, and then links.
+    addresses of its faults, then its draining addresses, then its terms, and then links.
     """
     published = profile._replace(
         local=LocalReport(),
@@ -319,6 +333,8 @@ def encode_profile(profile: NodeProfile, bytes_max: int) -> bytes:
     if published.faults and len(_encode(published)) > bytes_max:
         faults = tuple(fault._replace(addresses=frozenset()) for fault in published.faults)
         published = published._replace(faults=faults)
+    if published.draining and len(_encode(published)) > bytes_max:
+        published = published._replace(draining=frozenset())
     if published.terms and len(_encode(published)) > bytes_max:
         published = published._replace(terms=None)
     while len(content := _encode(published)) > bytes_max:

@@ -317,7 +317,11 @@ def read_service(item: Object) -> AnnouncedService:
     # Without kube-proxy's rules, a process on the node would receive the traffic for these ports.
     ports = () if kube_proxy_skip_label(item) else ports_of(item)
     service = AnnouncedService(name, addresses, is_local, endpoints, ports, metadata["creationTimestamp"])
-    return service._replace(announcers=announcers_in(item), hides_backends=is_cilium_proxy)
+    return service._replace(
+        announcers=announcers_in(item),
+        hides_backends=is_cilium_proxy,
+        has_affinity=spec.get("sessionAffinity") == "ClientIP",
+    )
 
 
 def _normalize(announced: Announced) -> Announced | None:

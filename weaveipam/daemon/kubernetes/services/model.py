@@ -35,6 +35,8 @@ class AnnouncedService(NamedTuple):
     """A checksum of the endpoints' addresses and ports, which changes when kube-proxy's rules must change."""
     hides_backends: bool = False
     """Whether the endpoints do not show the backends, as for Cilium's Ingress. It is not stored."""
+    has_affinity: bool = False
+    """Whether `sessionAffinity` ties each client to a pod. It is not stored."""
 
 
 class Advertising(NamedTuple):

@@ -74,7 +74,7 @@ class SnapshotWriter:
         known = self._encoded.get(service.name)
         if known is not None and known[0] is service:
             return known
-        return service, json.dumps((service.name, without_layer2(service.addresses), *service[2:-2]))
+        return service, json.dumps((service.name, without_layer2(service.addresses), *service[2:-3]))
 
 
 def read_snapshot(file: Path) -> Snapshot | None:

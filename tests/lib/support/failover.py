@@ -231,7 +231,7 @@ class Segment:
         """Stops a node's processes and its kernel."""
         self.stop(name)
         self.off.add(name)
-        self.hosts[name].flush()
+        self.hosts[name].power_off()
 
     def start(self, name: str) -> None:
         """Starts the processes of a node that are down."""

@@ -25,6 +25,7 @@ from weaveipam.routing.services import messages
 from weaveipam.routing.services.announcer import Announcer
 from weaveipam.routing.services.calico import Detection
 from weaveipam.routing.services.choice import Choice, Response
+from weaveipam.routing.services.driver.connections import read_connections
 from weaveipam.routing.services.driver.host import ServiceHost
 from weaveipam.routing.services.driver.responder_parts import TRIAL_TABLE, ProcessPart
 from weaveipam.routing.services.driver.sockets import Sockets
@@ -130,6 +131,8 @@ class Node:
                 self.announcer.note_facts(self.host.read(action), now)
             case messages.Hold():
                 self.announcer.note_held(action, self.host.hold(action), now)
+            case messages.ReadConnections():
+                self.announcer.note_connections(action, read_connections(action), now)
             case messages.SetRules():
                 self.rules = action
                 self.announcer.note_rules(action.serial, now)

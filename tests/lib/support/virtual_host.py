@@ -6,7 +6,7 @@ import math
 from collections import Counter
 from collections.abc import Collection, Mapping
 from ipaddress import ip_address, ip_interface
-from typing import Any, Protocol
+from typing import Any, Literal, Protocol
 
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.routing.model import Address, DeviceAddress, DeviceState
@@ -66,6 +66,12 @@ class VirtualHost:
         self._expires_at = -math.inf
         self._rules = messages.SetRules()
         self.support = messages.KernelSupport()
+        self.connections: set[Address] = set()
+        """The addresses to which outside clients have open connections through this host."""
+        self.can_forward = True
+        """Whether the kernel has the modules for forwarding. Only a new announcer notices their loss."""
+        self.conntrack: Literal["works", "fails", "missing"] = "works"
+        """What happens when the announcer reads the connections."""
         self.delays: dict[type, float] = {}
         """The seconds that each kind of action takes."""
         self.announcer: Announcer | None = None
@@ -79,6 +85,17 @@ class VirtualHost:
     def wake_at(self) -> float:
         """When `run` is due."""
         return min([self.announcer.wake_at, *(at for at, _ in self._jobs)]) if self.announcer else math.inf
+
+    @property
+    def forwarding(self) -> Mapping[Address, Address]:
+        """For each address, the host to which the firewall forwards unknown connections."""
+        return self._rules.moved if self.can_forward else {}
+
+    def power_off(self) -> None:
+        """Loses the addresses, connections and forwarding rules."""
+        self.flush()
+        self.connections.clear()
+        self._rules = self._rules._replace(moved={})
 
     def start(self) -> None:
         """Starts `weaveipam routes`."""
@@ -168,6 +185,10 @@ class VirtualHost:
                 announcer.note_rules(action.serial, now)
             case messages.ReadProxyRules():
                 announcer.note_proxy_rules({4: self.name not in self._network.flushed}, now)
+            case messages.ReadConnections():
+                announcer.note_connections(action, self._read_connections(action), now)
+            case messages.TryForwarding():
+                announcer.note_forwarding(action, now, works=self.can_forward)
             case messages.ProbeFilter() if (
                 found := self._network.find_filtered(self.name, action)
             ) is not None:
@@ -187,6 +208,14 @@ class VirtualHost:
             default_versions=[4] if has_route else [],
             foreign=self.bound,
         )
+
+    def _read_connections(self, request: messages.ReadConnections) -> messages.Connections | None:
+        if self.conntrack == "fails":
+            return None
+        if self.conntrack == "missing":
+            return messages.Connections(frozenset(), is_supported=False)
+        found = frozenset(self.connections)
+        return messages.Connections(found if request.addresses is None else found & request.addresses)
 
     def _hold(self, request: messages.Hold, now: float) -> messages.Held:
         if request.renews or not self.places:

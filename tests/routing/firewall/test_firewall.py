@@ -162,15 +162,17 @@ def test_two_nodes_do_not_pass_a_packet_for_ever(segments: Segments, host: str, 
         with socket.socket(family, socket.SOCK_RAW, socket.IPPROTO_TCP) as sender:
             sender.sendto(struct.pack("!HHIIBBHHH", 1234, 80, 0, 0, 5 << 4, 4, 0, 0, 0), (str(address), 0))
 
-    def has_ended() -> bool:
-        rules = of_host().save(address.version, ["-c", "-t", "mangle"])
-        return re.search(r"^\[1:\d+\] -A WEAVEIPAM-MOVED -m (ttl|hl) ", rules, re.MULTILINE) is not None
+    def count(target: str) -> int:
+        saved = (within(it, lambda: of_host().save(address.version, ["-c", "-t", "mangle"])) for it in nodes)
+        return sum(
+            map(int, re.findall(rf"\[(\d+):\d+\] -A WEAVEIPAM-MOVED-ALL .*-j {target}", "".join(saved)))
+        )
 
     for node in nodes:
         pass_on(node)
     within(host, send)
 
-    wait_until(lambda: any(within(node, has_ended) for node in nodes))
+    wait_until(lambda: (count("TEE"), count("DROP")) == (63, 64))
 
 
 def test_rules_go_with_what_asked_for_them(host: str) -> None:

@@ -52,8 +52,10 @@ ESTABLISHED = "-m conntrack --ctstate ESTABLISHED,RELATED -j RETURN"
 """A rule that lets the packets of established connections pass."""
 
 _ICMP: Mapping[int, str] = {4: "icmp", 6: "ipv6-icmp"}
-_LAST_HOP: Mapping[int, str] = {4: "-m ttl --ttl-lt 2", 6: "-m hl --hl-lt 2"}
-"""The match for a packet whose TTL or hop limit is about to run out, by IP version."""
+_HAS_HOPS: Mapping[int, str] = {4: "-m ttl --ttl-gt 1", 6: "-m hl --hl-gt 1"}
+"""The match for a packet whose TTL or hop limit allows another hop, by IP version."""
+_TOO_BIG: Mapping[int, str] = {4: "--icmp-type fragmentation-needed", 6: "--icmpv6-type packet-too-big"}
+"""The match for the ICMP error of path MTU discovery, by IP version."""
 _REPLIES = "-m conntrack --ctdir REPLY -j RETURN"
 """A rule that lets replies pass, because a client can have any source port, including one that we block."""
 _GAP_MAX = 256
@@ -181,21 +183,24 @@ def moved_chain(version: int, moved: Mapping[Address, Address]) -> Chain | None:
     discards a new conntrack entry when its packet is dropped, every packet of such a connection has the state
     NEW, except for FIN and RST packets, which are INVALID.
 
-    Two nodes that disagree can bounce a packet between each other. `TEE` decrements the TTL but never drops
-    the packet, so a rule stops forwarding it when the TTL runs out.
+    So are ICMP errors about such a connection, of which path MTU discovery must reach the server.
+
+    The nodes form a ring while an address moves, so a packet can circle. `TEE` decrements the TTL but never
+    drops the packet, so it is dropped when the TTL runs out. Accepting it would reset a connection that the
+    nodes may find as soon as they agree.
     """
     addresses = sorted((address for address in moved if address.version == version), key=int)
     if not addresses:
         return None
     rules = [
         "-m conntrack ! --ctstate NEW,INVALID -j RETURN",
+        f"-p {_ICMP[version]} {_TOO_BIG[version]} -j {root_of(MOVED)}",
         "! -p tcp -j RETURN",
         "-p tcp --syn -j RETURN",
         "-p tcp --tcp-flags FIN,RST NONE -m conntrack --ctstate INVALID -j RETURN",
-        f"{_LAST_HOP[version]} -j RETURN",
     ]
     # A route cannot divert a packet that is addressed to this host, so send a copy and drop the original.
-    leaves = [_leaf(address, f"-j TEE --gateway {moved[address]}", "-j DROP") for address in addresses]
+    leaves = [_leaf(it, f"{_HAS_HOPS[version]} -j TEE --gateway {moved[it]}", "-j DROP") for it in addresses]
     return Chain(version, MOVED, (*rules, f"-j {root_of(MOVED)}"), build_tree(MOVED, leaves))
 
 

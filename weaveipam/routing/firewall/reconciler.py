@@ -12,6 +12,7 @@ import math
 import time
 from collections.abc import Collection, Mapping
 from dataclasses import replace
+from ipaddress import ip_address
 from types import MappingProxyType
 from typing import NamedTuple
 
@@ -37,7 +38,7 @@ from weaveipam.routing.firewall.chains import (
     unserved_chain,
 )
 from weaveipam.routing.firewall.masquerade import forward_chain, from_node_chain, masquerade_chain
-from weaveipam.routing.firewall.rule_tree import Tree, parse_tree, tree_changes
+from weaveipam.routing.firewall.rule_tree import Tree, parse_tree, root_of, tree_changes
 from weaveipam.routing.firewall.stale_flows import reset_flows_from_node, reset_flows_from_pods
 from weaveipam.routing.kernel.iptables import (
     PROGRAMS,
@@ -54,6 +55,9 @@ from weaveipam.system.log import PlainLog
 
 TREES_S = 30.0
 """Seconds between listings of the rules of all Services while the inputs keep changing."""
+_TRIAL = f"{MOVED}-TRIAL"
+"""The chain of `try_forwarding`. It is named like a part of the tree, so a leftover is removed with that."""
+_EXAMPLES: Mapping[int, Address] = {4: ip_address("192.0.2.1"), 6: ip_address("2001:db8::1")}
 
 
 class FirewallInputs(NamedTuple):
@@ -71,9 +75,7 @@ class FirewallInputs(NamedTuple):
     node: Address | None = None
     """This node's address, or None if it is not known."""
     moved: Mapping[Address, Address] = MappingProxyType({})
-    """
-    Maps each Service address that has just moved here to the node to which its open connections are sent.
-    """
+    """For each Service address that has moved, the node to which its unknown connections are forwarded."""
     own: Collection[Address] = ()
     """The host's own addresses."""
     unserved: Collection[Address] = ()
@@ -248,6 +250,25 @@ def _classify_failure(chain: Chain, inputs: FirewallInputs, error: Exception) ->
         effect = "pods on this node can reach the gossip and tunnel ports"
         return Problem("port-filter-missing", f"{effect}, {reason}")
     return Problem("firewall-incomplete", f"the firewall is incomplete, {reason}")
+
+
+def try_forwarding(version: int) -> None:
+    """
+    Adds the rules of `moved_chain` to a chain that no packet enters, and removes that chain again.
+
+    `iptables-restore --test` would not ask the kernel in the legacy variant.
+
+    Raises:
+        IptablesError: iptables is missing or busy, or the kernel rejects the rules.
+    """
+    chain = moved_chain(version, {_EXAMPLES[version]: _EXAMPLES[version]})
+    assert chain is not None
+    root = root_of(MOVED)
+    rules = (f"-A {_TRIAL} {rule.replace(root, 'RETURN')}" for rule in (*chain.rules, *chain.tree[root]))
+    empty = f"*{PARENTS[MOVED][0]}", f":{_TRIAL} - [0:0]"
+    iptables = of_host()
+    iptables.restore(version, "\n".join([*empty, *rules, "COMMIT", ""]))
+    iptables.restore(version, "\n".join([*empty, f"-X {_TRIAL}", "COMMIT", ""]))
 
 
 def remove_rules() -> list[str]:

@@ -2,8 +2,7 @@
 Deletes the conntrack entries of flows that began while their NAT rule was missing, or whose pod is gone.
 
 The kernel consults NAT rules only for the first packet of a flow. A UDP client that keeps sending from one
-port keeps its outdated entry alive, and so gets no reply, or reaches the wrong pod. The attributes are from
-`linux/netfilter/nfnetlink_conntrack.h`.
+port keeps its outdated entry alive, and so gets no reply, or reaches the wrong pod.
 """
 
 from __future__ import annotations
@@ -15,21 +14,14 @@ from typing import NamedTuple
 
 from weaveipam.routing.firewall.masquerade import is_masqueraded
 from weaveipam.routing.kernel.addresses import read_addresses
+from weaveipam.routing.kernel.conntrack import FLOWS, IPS_ASSURED, IPS_SEEN_REPLY, KEY
 from weaveipam.routing.kernel.netlink import FAMILIES, Netlink
-from weaveipam.routing.kernel.nft_netlink import Connection, Kind
-from weaveipam.routing.kernel.nft_schema import Object, Schema
+from weaveipam.routing.kernel.nft_netlink import Connection
+from weaveipam.routing.kernel.nft_schema import Object
 from weaveipam.routing.kernel.routes import look_up
 from weaveipam.routing.kernel.rules import IPS_DST_NAT, IPS_SRC_NAT
 from weaveipam.routing.model import POD_DEVICES, TUNNEL_DEVICE, Address, Port, PortMapping, Prefix
 
-_IP: Schema = {"v4_src": (1, bytes), "v4_dst": (2, bytes), "v6_src": (3, bytes), "v6_dst": (4, bytes)}
-_PORTS: Schema = {"num": (1, bytes), "src_port": (2, bytes), "dst_port": (3, bytes)}
-_TUPLE: Schema = {"ip": (1, _IP), "proto": (2, _PORTS)}
-_KEY: Schema = {"tuple_orig": (1, _TUPLE), "id": (12, int), "zone": (18, bytes)}
-_FLOWS = Kind(
-    0, {**_KEY, "tuple_reply": (2, _TUPLE), "status": (3, int), "status_mask": (26, int)}, subsystem=1
-)
-_IPS_SEEN_REPLY, _IPS_ASSURED = 0x2, 0x4
 _PROTOCOLS = {6: "tcp", 17: "udp", 132: "sctp"}
 
 
@@ -127,9 +119,9 @@ def _local_addresses() -> dict[Address, set[int]]:
 
 def _delete_unanswered(version: int, is_stale: Callable[[_Flow], bool]) -> None:
     """Deletes the stale ones among the flows that have neither replies nor source NAT."""
-    mask = _IPS_SEEN_REPLY | IPS_SRC_NAT
+    mask = IPS_SEEN_REPLY | IPS_SRC_NAT
     with Connection() as reader:
-        entries = reader.dump(_FLOWS, FAMILIES[version], status=0, status_mask=mask)
+        entries = reader.dump(FLOWS, FAMILIES[version], status=0, status_mask=mask)
         # Older kernels ignore the filter of the request.
         _delete(version, (entry for entry in entries if not entry["status"] & mask), is_stale)
 
@@ -142,7 +134,7 @@ def _delete_involving(
         return
     # The kernel's own filter would take two passes over the table for each address, and needs Linux 5.8.
     with Connection() as reader:
-        _delete(version, reader.search(_FLOWS, FAMILIES[version], [it.packed for it in addresses]), is_stale)
+        _delete(version, reader.search(FLOWS, FAMILIES[version], [it.packed for it in addresses]), is_stale)
 
 
 def _delete(version: int, entries: Iterable[Object], is_stale: Callable[[_Flow], bool]) -> None:
@@ -151,7 +143,7 @@ def _delete(version: int, entries: Iterable[Object], is_stale: Callable[[_Flow],
             if is_stale(_decode(entry, version)):
                 # The response is not read, because this fails only if the entry has expired.
                 writer.send(
-                    _FLOWS.delete(FAMILIES[version], **{key: entry[key] for key in _KEY if key in entry})
+                    FLOWS.delete(FAMILIES[version], **{key: entry[key] for key in KEY if key in entry})
                 )
 
 
@@ -160,5 +152,5 @@ def _decode(entry: Object, version: int) -> _Flow:
     source, destination = (ip_address(side["ip"][f"v{version}_src"]) for side in (original, reply))
     ports = original["proto"]
     port = Port(_PROTOCOLS.get(ports["num"][0], ""), int.from_bytes(ports["dst_port"]))
-    is_connection = port.protocol in {"tcp", "sctp"} and bool(status & _IPS_ASSURED)
+    is_connection = port.protocol in {"tcp", "sctp"} and bool(status & IPS_ASSURED)
     return _Flow(source, destination, port, bool(status & IPS_DST_NAT), is_connection)

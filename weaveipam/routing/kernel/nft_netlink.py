@@ -89,10 +89,15 @@ class Connection(socket.socket):
         self.send(kind.get(family, NLM_F_DUMP, values))
         return self._responses(kind)
 
+    def dump_encoded(self, kind: Kind, family: int, **values: Any) -> Iterator[bytes]:
+        """As `dump`, but leaves it to the caller to decode the few objects that it needs."""
+        self.send(kind.get(family, NLM_F_DUMP, values))
+        return self._payloads(kind)
+
     def search(self, kind: Kind, family: int, needles: Collection[bytes]) -> Iterator[Object]:
         """As `dump`, but quickly skips the objects whose encoding contains none of the `needles`."""
-        self.send(kind.get(family, NLM_F_DUMP, {}))
-        return self._responses(kind, re.compile(b"|".join(map(re.escape, needles))))
+        wanted = re.compile(b"|".join(map(re.escape, needles)))
+        return (Object(kind.schema, it) for it in self.dump_encoded(kind, family) if wanted.search(it))
 
     def commit(self, changes: Iterable[bytes], *, is_trial: bool = False) -> None:
         """Applies changes to nftables atomically. In a trial, the kernel only checks them."""
@@ -112,7 +117,10 @@ class Connection(socket.socket):
         with Connection._commits_lock:
             return int(self.get(_GENERATIONS, 0)["id"]) - Connection._commits
 
-    def _responses(self, kind: Kind, wanted: re.Pattern[bytes] | None = None) -> Iterator[Object]:
+    def _responses(self, kind: Kind) -> Iterator[Object]:
+        return (Object(kind.schema, payload) for payload in self._payloads(kind))
+
+    def _payloads(self, kind: Kind) -> Iterator[bytes]:
         while True:
             for message_type, flags, _, _, payload in split_messages(self.recv(_RECEIVE_BYTES_MAX)):
                 # Chains that kube-proxy adds during a dump do not matter, but a missed rule does.
@@ -122,8 +130,7 @@ class Connection(socket.socket):
                     if error := parse_error(payload):
                         raise error
                     return
-                if wanted is None or wanted.search(payload):
-                    yield Object(kind.schema, payload[_NFGENMSG.size :])
+                yield payload[_NFGENMSG.size :]
 
 
 def generation() -> int | None:

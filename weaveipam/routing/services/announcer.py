@@ -17,7 +17,9 @@ from weaveipam.core.protocol.node_profile import NodeProfile
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.model import Address
 from weaveipam.routing.services.choice import Choice, Response
+from weaveipam.routing.services.draining import Draining
 from weaveipam.routing.services.evidence import HostEvidence
+from weaveipam.routing.services.forwarding_support import ForwardingSupport
 from weaveipam.routing.services.gratuitous_arp import GratuitousArp
 from weaveipam.routing.services.holdings import Holdings
 from weaveipam.routing.services.interfaces import Interfaces
@@ -25,6 +27,7 @@ from weaveipam.routing.services.messages import (
     NOWHERE,
     Action,
     Channel,
+    Connections,
     Export,
     Held,
     Hold,
@@ -32,8 +35,10 @@ from weaveipam.routing.services.messages import (
     Listen,
     Place,
     ProbeFilter,
+    ReadConnections,
     ReadHost,
     ReadProxyRules,
+    TryForwarding,
     Warn,
     is_on_interface,
 )
@@ -64,6 +69,8 @@ class Announcer:
         self.holdings = Holdings()
         self._planner = Planner(config, self.host, self.holdings)
         self._rules = ServiceRules(self.host, self.holdings)
+        self._draining = Draining(self.holdings, self.session)
+        self._forwarding = ForwardingSupport(self.host)
         self._nodes = NodeProbes(self.host)
         self._evidence = HostEvidence(config, self.host, self._planner, self.session)
         self._arp = GratuitousArp()
@@ -81,7 +88,8 @@ class Announcer:
         packets_at = (
             math.inf if self._kernel.reads_before_probes else min(self._nodes.due_at, self._arp.due_at)
         )
-        return packets_at if self._kernel.busy_with else min(packets_at, self._read_at, self._reconcile_at)
+        due_at = min(packets_at, self._draining.due_at)
+        return due_at if self._kernel.busy_with else min(due_at, self._read_at, self._reconcile_at)
 
     def note_change(self, *, affects_probes: bool = False) -> None:
         """Notes a foreign change in the kernel. It affects probes if a link loses a MAC or IP address."""
@@ -96,6 +104,7 @@ class Announcer:
         has_changed = self.host.update(facts, now)
         if self.holdings.inherited is None:
             self.holdings.inherit(facts, now)
+            self._draining.review(facts.places)
             self._export()
         repairs = self._planner.repairs(facts.places, now, covers_all=has_changed)
         if repairs or (has_changed and self.holdings.places):
@@ -116,7 +125,10 @@ class Announcer:
         """Takes the result of a `Hold`."""
         self._kernel.busy_with = None
         before = {address: self.holdings[address] for address in result.places}
+        held = [address for address in result.places if address in self.holdings.texts]
         self.holdings.record(result.places)
+        self._draining.add(held, now)
+        self._draining.review(result.places)
         if not request.is_repair:
             self._planner.note_errors(result.errors, now)
             for address, places in before.items():
@@ -165,6 +177,19 @@ class Announcer:
             self._evidence.proxy_rules = found
             self._reconcile_at = now
 
+    def note_connections(self, request: ReadConnections, result: Connections | None, now: float) -> None:
+        """Takes the result of `ReadConnections`, or None if that has failed."""
+        before = self._draining.addresses, self._draining.can_read, self._draining.reportable_at
+        self._draining.note_connections(request, result, self.host.own, now)
+        self._planner.pending |= self._draining.addresses - before[0]  # no Service may have them
+        if before != (self._draining.addresses, self._draining.can_read, self._draining.reportable_at):
+            self._reconcile_at = now
+
+    def note_forwarding(self, trial: TryForwarding, now: float, *, works: bool) -> None:
+        """Takes the result of `TryForwarding`."""
+        self._forwarding.note_result(trial, now, works=works)
+        self._reconcile_at = now
+
     def note_filtered(self, probe: ProbeFilter, dropped: Collection[Address], now: float) -> None:
         """Takes the result of a `ProbeFilter` that has proved something."""
         if any(address not in self._planner.staying for address in dropped):
@@ -192,6 +217,7 @@ class Announcer:
     def step(self, now: float) -> list[Action]:
         """Returns the actions that are due, in the order in which to start them."""
         kernel = self._kernel
+        self._actions += self._draining.step(now)
         if not kernel.reads_before_probes:
             self._send_packets(now)
         if not kernel.busy_with and now >= self._read_at and not kernel.has_new_facts:
@@ -229,6 +255,8 @@ class Announcer:
                 observed=self._evidence.observed,
             ),
             bond_ports=self.host.bond_ports,
+            draining=self._draining.addresses,
+            can_forward=self._draining.can_read and self._forwarding.is_confirmed,
         )
 
     @property
@@ -258,6 +286,8 @@ class Announcer:
         session = self.session
         if session.is_waiting or now < self._kernel.paused_until:
             return math.inf
+        if now < self._draining.reportable_at:
+            return self._draining.reportable_at
         profile = self.profile()
         if not session.use_response(profile, now):
             self._actions.append(session.report(profile, self.holdings.texts.values(), now))
@@ -268,7 +298,9 @@ class Announcer:
     def _apply_choices(self, now: float) -> float:
         choices, holdings = self.session.choices, self.holdings
         scope = self._planner.take_scope(choices, now)
-        self._actions += self._rules.update(scope, choices, now)
+        self._actions += self._rules.update(scope, choices)
+        self._actions += self._forwarding.step((choices[it] for it in scope if it in choices), now)
+        self._draining.review(scope)
         plan = self._planner.plan(scope, self.session, self._rules.blocked, now)
         self._actions += [*plan.probes, Warn(plan.warnings)]
         self._announce((address for address in scope if address not in plan.changes), now)

@@ -43,7 +43,7 @@ class Choice(NamedTuple):
     is_own: bool = False
     """Whether the address is this node's own node IP, as Kubernetes or the other members know it."""
     previous: Address | None = None
-    """The node IP of the previous announcer, if the address is moving here from a running node."""
+    """The IP of the node to which this host forwards the address's unknown TCP connections, if any."""
     is_fast: bool = False
     """Whether the address is from a pool with `fast_failover`."""
     rechecks: bool = False

@@ -70,6 +70,8 @@ class HostFacts(NamedTuple):
     """The IP versions that have a default route, in the main table or in one that a policy rule selects."""
     foreign: Collection[Address] = ()
     """The addresses that other programs have added, in any scope, except those on kube-proxy's device."""
+    tracks_midstream: bool = True
+    """Whether conntrack calls a packet of an unknown TCP connection new, which the forwarding rules need."""
 
 
 class ReadHost(NamedTuple):
@@ -157,6 +159,27 @@ class ReadProxyRules(NamedTuple):
     """Finds the IP versions in which kube-proxy has rules, for `note_proxy_rules`."""
 
 
+class ReadConnections(NamedTuple):
+    """Finds which addresses have open connections, for `note_connections`. None asks for any address."""
+
+    addresses: frozenset[Address] | None
+
+
+class Connections(NamedTuple):
+    """The result of `ReadConnections`."""
+
+    addresses: frozenset[Address]
+    """The destinations of the open TCP connections that this host has translated for outside clients."""
+    is_supported: bool = True
+    """Whether the kernel can list its connections at all."""
+
+
+class TryForwarding(NamedTuple):
+    """Tests whether the kernel accepts the rules that forward connections, for `note_forwarding`."""
+
+    version: int
+
+
 class ProbeFilter(NamedTuple):
     """
     Finds which addresses the network drops as senders, for `note_filtered`.
@@ -191,6 +214,8 @@ Action: TypeAlias = (
     | SendReport
     | SetRules
     | ReadProxyRules
+    | ReadConnections
+    | TryForwarding
     | ProbeFilter
     | Export
     | Warn

@@ -174,7 +174,7 @@ def test_a_filter_on_every_node_is_one_long_outage(names: str, mode: Mode) -> No
         segment.run(5)
 
     segment.filtered.clear()
-    segment.run(TRIAL_S)
+    segment.run(VERDICT_S + TRIAL_S)  # evidence from just before the repair starts one more trial
 
     assert {0} == segment.outages()
 

@@ -153,6 +153,7 @@ class ServiceHost:
             self._read_bridged(it for it in devices if it.name in request.probed),
             self._find_default_versions(entries),
             {it.assigned.interface.ip for it in found if not it.is_service},
+            read_sysctl("nf_conntrack_tcp_loose", "netfilter") == 1,
         )
 
     def hold(self, request: Hold) -> Held:

@@ -21,13 +21,15 @@ from weaveipam.client.routes_client import RoutesClient
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.node_profile import HANDOVER_S, Link
 from weaveipam.core.protocol.reports import Level, LoggedProblem, Report
-from weaveipam.routing.kernel.iptables import PROGRAMS, rules_generation
+from weaveipam.routing.firewall.reconciler import try_forwarding
+from weaveipam.routing.kernel.iptables import PROGRAMS, IptablesError, rules_generation
 from weaveipam.routing.kernel.proxy_rules import has_rules
 from weaveipam.routing.model import Address, Prefix
 from weaveipam.routing.services import messages
 from weaveipam.routing.services.announcer import IDLE_S, Announcer
 from weaveipam.routing.services.calico import Detection
 from weaveipam.routing.services.choice import Choice, parse_response
+from weaveipam.routing.services.driver.connections import read_connections
 from weaveipam.routing.services.driver.filter_probe import find_filtered
 from weaveipam.routing.services.driver.host import ServiceHost
 from weaveipam.routing.services.driver.sockets import Sockets
@@ -135,10 +137,6 @@ class AnnouncerLoop:
                 _spawn(self._ask_kernel, host, action)
             case messages.SendReport():
                 _spawn(self._report, action)
-            case messages.ReadProxyRules() if self._proxy_check.acquire(blocking=False):
-                _spawn(self._read_proxy_rules)
-            case messages.ProbeFilter():
-                _spawn(self._probe_filter, action)
             case messages.SetRules():
                 self.rules = action
                 self._update_rules()
@@ -149,6 +147,19 @@ class AnnouncerLoop:
                 self._log.update_all("address", {str(problem): problem for problem in problems})
             case Report():
                 self._log(action)
+            case _:
+                self._investigate(action)
+
+    def _investigate(self, action: messages.Action) -> None:
+        match action:
+            case messages.ReadProxyRules() if self._proxy_check.acquire(blocking=False):
+                _spawn(self._read_proxy_rules)
+            case messages.ReadConnections():
+                _spawn(self._read_connections, action)
+            case messages.TryForwarding():
+                _spawn(self._try_forwarding, action)
+            case messages.ProbeFilter():
+                _spawn(self._probe_filter, action)
 
     def _post(self, note: Callable[[float], None]) -> None:
         """Lets the announcer's thread call a function with the current time."""
@@ -189,6 +200,28 @@ class AnnouncerLoop:
             self._proxy_generation = generation if found.keys() == PROGRAMS.keys() else None
             self._post(partial(self._announcer.note_proxy_rules, found))
         self._proxy_check.release()
+
+    def _read_connections(self, request: messages.ReadConnections) -> None:
+        result, report = None, None
+        try:
+            result = read_connections(request)
+        except OSError as error:
+            report = Report.warning("forwarding-unavailable", why=f"cannot read conntrack: {error}")
+        if result and not result.is_supported and request.addresses:
+            why = "the kernel needs the module nf_conntrack_netlink"
+            report = Report.warning("forwarding-unavailable", why=why)
+        self._log.update("connections", report)
+        self._post(partial(self._announcer.note_connections, request, result))
+
+    def _try_forwarding(self, trial: messages.TryForwarding) -> None:
+        report = None
+        try:
+            try_forwarding(trial.version)
+        except (OSError, IptablesError) as error:
+            why = f"the kernel needs the modules xt_TEE and xt_hl. The error was: {error}"
+            report = Report.warning("forwarding-unavailable", why=why)
+        self._log.update(f"forwarding{trial.version}", report)
+        self._post(partial(self._announcer.note_forwarding, trial, works=report is None))
 
     def _probe_filter(self, probe: messages.ProbeFilter) -> None:
         if (dropped := find_filtered(probe)) is not None:

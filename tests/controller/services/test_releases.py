@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import pytest
@@ -27,6 +27,13 @@ from weaveipam.kube.client import CONFIG_MAPS, Object
 from weaveipam.kube.service_status import SERVICES
 
 LAN = {"name": "lan", "ranges": ["192.0.2.1-192.0.2.3", "192.0.2.7-192.0.2.8"], "services": "layer2"}
+TEAM = {
+    "name": "team",
+    "ranges": ["198.51.100.21-198.51.100.22", "2001:db8:1::21-2001:db8:1::22"],
+    "services": "layer2",
+    "namespace_selector": "kubernetes.io/metadata.name=shop",
+}
+RE_EVALUATE = {"weaveipam.io/re-evaluate": "true"}
 SHARING = {"purelb.io/allow-shared-ip": "key"}
 
 
@@ -35,6 +42,7 @@ class Cluster:
 
     def __init__(self) -> None:
         self.state = ClusterState(table=AddressTable(lambda _: None, lambda _: None), namespaces={"shop": {}})
+        self._items: dict[str, Object] = {}
         self.use(LAN)
 
     def use(self, *pools: Object) -> None:
@@ -44,18 +52,30 @@ class Cluster:
 
     def create(self, name: str, annotations: Mapping[str, str] = {}, port: int = 80) -> int | None:
         """Creates a Service, and returns the last byte of its address, or None if it waits."""
+        return next(iter(self.apply(name, annotations, port)), None)
+
+    def apply(
+        self,
+        name: str,
+        annotations: Mapping[str, str] = {},
+        port: int = 80,
+        families: Sequence[str] = ["IPv4"],
+    ) -> list[int]:
+        """Creates or changes a Service, and returns the last byte of each of its addresses."""
         metadata = {"namespace": "shop", "name": name, "annotations": dict(annotations)}
-        spec = {"type": "LoadBalancer", "ipFamilies": ["IPv4"], "ports": [{"port": port}]}
-        item = {"metadata": metadata, "spec": spec}
+        spec = {"type": "LoadBalancer", "ipFamilies": [*families], "ports": [{"port": port}]}
+        item = {**self._items.get(name, {}), "metadata": metadata, "spec": spec}
         service = Service(reduce_service(item))
         plan = decide(service, self.state)
-        status = patches.status_change(service, plan, is_served=True)
-        self.state.table.note(service.key, Service(reduce_service({**item, "status": status})))
-        return next((ip.addresses.start % 256 for ip in plan.addresses), None)
+        status = {**item.get("status", {}), **patches.status_change(service, plan, is_served=True)}
+        self._items[name] = {**item, "status": status}
+        self.state.table.note(service.key, Service(reduce_service(self._items[name])))
+        return [ip.addresses.start % 256 for ip in plan.addresses]
 
     def delete(self, *names: str) -> None:
         """Deletes Services in this order."""
         for name in names:
+            del self._items[name]
             self.state.table.note(("shop", name), None)
 
 
@@ -96,6 +116,48 @@ def test_the_pool_must_still_admit_the_service(change: Object) -> None:
     cluster.use(LAN | change, {"name": "more", "ranges": ["192.0.2.20/31"], "services": "layer2"})
 
     assert cluster.create("web") in {2, 20}
+
+
+@pytest.mark.parametrize("is_recreated", [True, False], ids=["recreated", "re-evaluated"])
+def test_a_service_moves_to_its_teams_new_pool(*, is_recreated: bool) -> None:
+    """Both of its addresses move, although the general pool still serves it. Other changes move nothing."""
+    cluster, families = Cluster(), ["IPv4", "IPv6"]
+    general = LAN | {"ranges": ["192.0.2.1-192.0.2.3", "2001:db8::1-2001:db8::3"]}
+    cluster.use(general)
+    assert [1, 1] == cluster.apply("web", families=families)
+    cluster.use(general, TEAM)
+    assert [1, 1] == cluster.apply("web", {"weaveipam.io/pools": "team,lan"}, families=families)
+    if is_recreated:
+        cluster.delete("web")
+
+    assert [21, 0x21] == cluster.apply("web", {} if is_recreated else RE_EVALUATE, families=families)
+    assert [21, 0x21] == cluster.apply("web", RE_EVALUATE, families=families)
+
+
+def test_the_previous_address_counts_while_the_teams_pool_is_full() -> None:
+    """The Service would get an address of the general pool anyway."""
+    cluster = Cluster()
+    assert 1 == cluster.create("web")
+    cluster.use(LAN, TEAM)
+    assert [21, 22] == [cluster.create("a"), cluster.create("b")]
+    assert [1] == cluster.apply("web", RE_EVALUATE)
+    cluster.delete("web")
+
+    assert 1 == cluster.create("web")
+
+
+def test_re_evaluation_keeps_shared_and_preallocated_addresses() -> None:
+    """A new Service would get them too. A sharing key that no other Service has does not keep an address."""
+    cluster, alone = Cluster(), {"purelb.io/allow-shared-ip": "alone"}
+    general = LAN | {"preallocate": {"shop/dns": "192.0.2.8"}}
+    cluster.use(general)
+    assert [1, 1] == [cluster.create("tcp", SHARING), cluster.create("udp", SHARING, 53)]
+    assert [8, 2] == [cluster.create("dns"), cluster.create("web", alone)]
+    cluster.use(general, TEAM)
+
+    assert [1] == cluster.apply("tcp", SHARING | RE_EVALUATE)
+    assert [8] == cluster.apply("dns", RE_EVALUATE)
+    assert [21] == cluster.apply("web", alone | RE_EVALUATE)
 
 
 def test_no_service_waits_for_the_node_of_its_previous_address() -> None:

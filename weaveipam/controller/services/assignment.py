@@ -264,6 +264,7 @@ class _Decision:
         existing = {ip: source for ip, source in current.items() if ip.family is family}
         if matching := self._still_matching(existing, sources, is_multi=False):
             plan.addresses |= matching
+            self._move_to_preferred_pool(next(iter(matching)), sources)
         elif not sources[0].external_ipam:
             self._add_one([family], sources)
         elif not plan.external_request:  # otherwise, the next plan asks for this family
@@ -350,8 +351,25 @@ class _Decision:
             plan.addresses = self._still_matching(current, sources, is_multi=is_multi, retained=retained)
         if is_multi:
             self._add_from_each_range(sources)
-        else:
-            self._add_missing_families(sources)
+            return
+        for ip in [*plan.addresses]:
+            self._move_to_preferred_pool(ip, sources)
+        self._add_missing_families(sources)
+
+    def _move_to_preferred_pool(self, ip: AddressRange, sources: Sequence[AddressSource]) -> None:
+        """
+        Replaces an address of a re-evaluated Service if a source that precedes its own has a free one.
+
+        The address stays if it is preallocated for the Service, or if other Services share it.
+        """
+        service, source = self._service, self._plan.addresses[ip]
+        if not service.wants_re_evaluation or source is None or source not in sources[1:]:
+            return
+        if source.preallocated.get(ip) == service.name or self._table.users(ip).keys() - {service.key}:
+            return
+        with suppress(WaitError):
+            self._add_one([ip.family], sources[: sources.index(source)])
+            del self._plan.addresses[ip]
 
     def _add_missing_families(self, sources: Sequence[AddressSource]) -> None:
         """Adds an address of each IP family that the plan lacks, or a request for it to an external IPAM."""
@@ -496,10 +514,8 @@ class _Decision:
             ):
                 return
             shareable = self._shareable(family, sources)
-            by_source = {it: [part for part in it.subranges if part.family is family] for it in sources}
-            if not shareable and any(self._add_released(*entry) for entry in by_source.items()):
-                return
-            for source, subranges in by_source.items():
+            for source in sources:
+                subranges = [subrange for subrange in source.subranges if subrange.family is family]
                 if shareable and source.subrange_of(shareable[0]):
                     self._state.catalog.check_address(shareable[0], self._service, self._namespace)
                     shared_addresses.check(self._service, shareable[0], self._table)
@@ -507,7 +523,7 @@ class _Decision:
                     return
                 if source.is_balanced and not self._service.sharing_key:
                     subranges.sort(key=lambda subrange: subrange.used)
-                if not shareable and self._add_next_free(source, subranges):
+                if not shareable and self._add_released_or_free(source, subranges):
                     return
         raise self._no_address_error(families, sources)
 
@@ -524,8 +540,7 @@ class _Decision:
                         self._plan.topics.append(topics.NODES)
                     elif not (
                         self._add_preallocated_or_previous(source, [subrange])
-                        or self._add_released(source, [subrange])
-                        or self._add_next_free(source, [subrange])
+                        or self._add_released_or_free(source, [subrange])
                     ):
                         self._plan.topics.append(topics.free(source, subrange.family, subrange))
         if not self._plan.addresses and topics.NODES in self._plan.topics:
@@ -579,6 +594,10 @@ class _Decision:
         if subrange is None or subrange.free_list.is_reserved(ip) or self._table.is_withheld(ip):
             return False
         return not shared_addresses.blockers(service, ip, self._table)
+
+    def _add_released_or_free(self, source: AddressSource, subranges: Sequence[Subrange]) -> bool:
+        """Adds a free address of the ranges, preferably the Service's last one. Returns False if none."""
+        return self._add_released(source, subranges) or self._add_next_free(source, subranges)
 
     def _add_released(self, source: AddressSource, subranges: Sequence[Subrange]) -> bool:
         """Adds the address that the Service had before it was recreated, unless that would need a wait."""

@@ -12,9 +12,10 @@ import math
 import random
 import re
 import socket
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from http import HTTPStatus
 from types import TracebackType
 from typing import Any, Protocol, Self
@@ -25,6 +26,7 @@ from aiohttp.connector import Connection
 from weaveipam import __version__
 from weaveipam.errors import WeaveipamError
 from weaveipam.kube.access import Access
+from weaveipam.kube.list_parser import ListParser
 
 TIMEOUT_S = 10.0
 """The timeout for one request in seconds, including any `Retry-After` delays of a busy server."""
@@ -211,22 +213,23 @@ class Client:
             namespace: The namespace, or None for all namespaces.
             labels: A label selector, such as `app=weaveipam`.
             fields: A field selector, such as `spec.nodeName=node-1`.
-            keep: Strips each object as its page arrives.
+            keep: Strips each object as it arrives.
             since: A resource version. If it is set, the server responds from its cache, without pagination,
                 with this version or a later one. If it is empty, the latest state is read in pages, for which
                 the server may have to read all objects of this type from etcd.
         """
         query = {"labelSelector": labels, "fieldSelector": fields}
+        read_page = partial(self._call, "GET", kind.path(namespace), decode=partial(_decode_list, keep))
         if since:
             # Send no limit, because the server would then look for exactly this version in etcd.
             with suppress(GoneError):
-                page = await self._call("GET", kind.path(namespace), {**query, "resourceVersion": since})
-                return Listing([*map(keep, page.get("items") or ())], page["metadata"]["resourceVersion"])
+                page = await read_page({**query, "resourceVersion": since})
+                return Listing(page["items"], page["metadata"]["resourceVersion"])
         query["limit"] = str(PAGE)
         items: list[Object] = []
         while True:
             try:
-                page = await self._call("GET", kind.path(namespace), query)
+                page = await read_page(query)
             except GoneError:
                 if "limit" not in query:
                     raise
@@ -235,7 +238,7 @@ class Client:
                 query.pop("continue", None)
                 items = []
                 continue
-            items += map(keep, page.get("items") or ())
+            items += page["items"]
             query["continue"] = page["metadata"].get("continue", "")
             if not query["continue"]:
                 return Listing(items, page["metadata"]["resourceVersion"])
@@ -272,8 +275,8 @@ class Client:
         while True:
             query["limit"] = str(size)
             try:
-                bytes_max = SMALL_PAGE_BYTES if size > 1 else math.inf
-                page = await self._call("GET", kind.path(namespace), query, bytes_max=bytes_max)
+                decode = partial(_decode, bytes_max=SMALL_PAGE_BYTES if size > 1 else math.inf)
+                page = await self._call("GET", kind.path(namespace), query, decode=decode)
             except _TooLargeError:
                 size = max(1, size // 8)
                 continue
@@ -385,7 +388,7 @@ class Client:
         path: str,
         query: Mapping[str, str] | None = None,
         body: object = None,
-        bytes_max: float = math.inf,
+        decode: Callable[[aiohttp.ClientResponse], Awaitable[Object]] | None = None,
     ) -> Object:
         """Sends a request and returns the decoded response. Honours `Retry-After` until the timeout."""
         description = f"{method} {self.access.server}{path}"
@@ -396,7 +399,7 @@ class Client:
                 while True:
                     async with await self.request(method, path, query, body) as response:
                         if response.ok:
-                            return await _decode(response, bytes_max)
+                            return await (decode or _decode)(response)
                         error = await error_from_response(description, response)
                         wait_s = response.headers.get("Retry-After", "")
                     if not wait_s.isdecimal() or isinstance(error, GoneError):
@@ -417,7 +420,7 @@ class _TooLargeError(Exception):
     """A response is longer than the caller allows."""
 
 
-async def _decode(response: aiohttp.ClientResponse, bytes_max: float) -> Object:
+async def _decode(response: aiohttp.ClientResponse, bytes_max: float = math.inf) -> Object:
     content = bytearray()
     async for chunk in response.content.iter_any():
         content += chunk
@@ -425,6 +428,13 @@ async def _decode(response: aiohttp.ClientResponse, bytes_max: float) -> Object:
             raise _TooLargeError
     document: Object = json.loads(content)
     return document
+
+
+async def _decode_list(keep: Keep, response: aiohttp.ClientResponse) -> Object:
+    parser = ListParser(keep)
+    async for chunk in response.content.iter_any():
+        parser.feed(chunk)
+    return parser.finish()
 
 
 async def error_from_response(description: str, response: aiohttp.ClientResponse) -> ApiError:

@@ -267,6 +267,7 @@ def _slice(sizes: Sizes, number: int) -> Object:
         {f"node-{other}": _address(other) for other in range(first, min(first + SLICE_SIZE, sizes.nodes))}
     )
     endpoint_slice["metadata"]["name"] = f"daemons-{first}"
+    endpoint_slice["metadata"]["labels"]["service.kubernetes.io/headless"] = ""  # as Kubernetes labels it
     return endpoint_slice
 
 

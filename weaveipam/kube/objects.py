@@ -172,13 +172,8 @@ def difference(before: Mapping[str, Any], after: Mapping[str, Any]) -> dict[str,
     return change
 
 
-def selector_for(key: str, values: Iterable[str]) -> str:
-    """Returns the label selector for up to `VALUES_MAX` values of a label."""
-    return f"{key} in ({','.join(sorted(values))})"
-
-
 def selectors_for(key: str, values: Iterable[str]) -> list[str]:
     """Returns label selectors that together match any number of values of a label."""
     distinct = sorted(set(values))
     starts = range(0, len(distinct), VALUES_MAX)
-    return [selector_for(key, distinct[start : start + VALUES_MAX]) for start in starts]
+    return [f"{key} in ({','.join(distinct[start : start + VALUES_MAX])})" for start in starts]

@@ -135,7 +135,6 @@ async def follow(  # noqa: PLR0913 - most are keywords with defaults
     failed: Callable[[ApiError | ConfigError], None] = lambda _: None,
     recovered: Callable[[], None] = lambda: None,
     may_lag: bool = False,
-    version: str = ANY_VERSION,
 ) -> AsyncGenerator[Changes, None]:
     """
     Yields all matching objects, and then each change to them.
@@ -155,10 +154,9 @@ async def follow(  # noqa: PLR0913 - most are keywords with defaults
         may_lag: Whether lists may come from the server's cache, which they should if every node requests
             them. The first list can then be stale. Later lists are never older than the changes that were
             already yielded, unless the server was restored from a backup.
-        version: If `may_lag` is true, the oldest resource version that is acceptable for the first list.
     """
     backoff = Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S)
-    watch, is_listed = Watch(client, kind, namespace, labels, fields, version), False
+    watch, is_listed = Watch(client, kind, namespace, labels, fields), False
     while True:
         since = time.monotonic()
         try:

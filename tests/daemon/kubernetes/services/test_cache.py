@@ -10,8 +10,10 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import pytest
+from aiohttp import ClientResponse
 
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.announcing_cluster import create_service, create_slice
@@ -28,7 +30,7 @@ from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import BINDINGS as CLUSTER_BINDINGS
 from weaveipam.kube.client import CONFIG_MAPS, Client, Kind, Object
 from weaveipam.kube.discovery import SLICES
-from weaveipam.kube.objects import VALUES_MAX, Condition, with_conditions
+from weaveipam.kube.objects import Condition, with_conditions
 from weaveipam.kube.service_status import RECORD, SERVICES, SETTINGS, Announced, Announcers, text_of
 
 RIGHTS = Path(__file__).parents[4] / "deploy" / "services" / "node-rights.yaml"
@@ -38,6 +40,7 @@ DAMAGED = [
     Announced("192.0.2.2", "local", "x"),
     Announced("192.0.2.3", []),  # type: ignore[arg-type] # it is damaged
 ]
+HEADLESS = "service.kubernetes.io/headless"
 NAME = "announced"
 NAMESPACE = "kube-system"
 ROLE_BINDINGS = Kind("rolebindings", CLUSTER_BINDINGS.group)
@@ -60,6 +63,16 @@ class Mirror:
         self.updates += len(changes.services)
         self._services.update(changes.services)
         return Snapshot(tuple(filter(None, self._services.values())), tuple(changes.servers))
+
+
+class CountingClient(Client):
+    """A client that counts its requests for the EndpointSlices of all namespaces."""
+
+    slice_reads = 0
+
+    async def request(self, method: str, path: str, *arguments: Any, **more: Any) -> ClientResponse:
+        self.slice_reads += path == SLICES[0].path()
+        return await super().request(method, path, *arguments, **more)
 
 
 Until = Callable[[Callable[[Mirror], object]], Awaitable[Mirror]]
@@ -123,7 +136,7 @@ def endpoint(node: str, *, ready: bool) -> Object:
 
 @pytest.mark.slow
 async def test_only_ready_endpoints_count(any_kubeconfig: Path) -> None:
-    """Endpoints that are not ready are omitted, and so are damaged entries of the Service's record."""
+    """Unready endpoints, slices that kube-proxy ignores, and damaged entries of the record are omitted."""
     about = {"name": NAME, "labels": {"kubernetes.io/service-name": NAME}}
     endpoints = [endpoint("a", ready=True), endpoint("b", ready=False)]
     part = {"metadata": about, "addressType": "IPv4", "endpoints": endpoints}
@@ -133,6 +146,9 @@ async def test_only_ready_endpoints_count(any_kubeconfig: Path) -> None:
             await until(has(""))
             await client.create(kind, part, "default")
             await until(has("a"))
+            for labels, node in (({HEADLESS: ""}, ""), ({HEADLESS: None}, "a")):
+                await client.patch(kind, NAME, {"metadata": {"labels": labels}}, "default")
+                await until(has(node))
             await client.delete(kind, NAME, "default")
             assert "" == (await until(has(""))).cache.last_error
 
@@ -179,9 +195,9 @@ async def test_the_condition_decides(any_kubeconfig: Path) -> None:
 
 
 @pytest.mark.slow
-async def test_replaced_watches_leave_no_gap(own_api_server: ApiServer) -> None:
-    """Every snapshot has the endpoints of an existing Service, while others are added and after a restart."""
-    count = VALUES_MAX + 5
+async def test_a_new_service_needs_no_request(own_api_server: ApiServer) -> None:
+    """Its endpoints come from the running watch, and a change to one Service updates no other."""
+    count = 10
 
     def nodes_in(services: Mirror) -> list[str]:
         snapshot = services.snapshot() or Snapshot(())
@@ -191,17 +207,21 @@ async def test_replaced_watches_leave_no_gap(own_api_server: ApiServer) -> None:
         assert "a" in nodes_in(services)
         return nodes_in(services) == ["a", *"b" * count]
 
-    async with Client(from_kubeconfig([own_api_server.kubeconfig])) as client:
-        await create_service(client, "first", [GOOD], "a")
-        await create_slice(client, "unrelated", "z")
+    access = from_kubeconfig([own_api_server.kubeconfig])
+    async with Client(access) as admin, CountingClient(access) as client:
+        await create_slice(admin, "unrelated", "z")
         async with following(client) as until:
+            await until(Mirror.snapshot)
+            assert client.slice_reads == 0
+            await create_service(admin, "first", [GOOD], "a")
             await until(nodes_in)
             complete = asyncio.ensure_future(until(is_complete))
             for number in range(count):
-                await create_service(client, f"web-{number:059}", [GOOD], "b")
+                await create_service(admin, f"web-{number}", [GOOD], "b")
             updates = (await complete).updates
-            await client.patch(SLICES[0], "first", {"endpoints": [endpoint("c", ready=True)]}, "default")
+            await admin.patch(SLICES[0], "first", {"endpoints": [endpoint("c", ready=True)]}, "default")
             assert updates + 1 == (await until(lambda services: "c" in nodes_in(services))).updates
+            assert client.slice_reads == 2, "one list and one watch"
         async with following(client) as until:
             assert [*"b" * count, "c"] == nodes_in(await until(Mirror.snapshot))
 

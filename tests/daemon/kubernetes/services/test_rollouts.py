@@ -57,7 +57,7 @@ async def test_the_end_of_the_overlap_causes_an_election() -> None:
     notes: asyncio.Queue[Callable[[Changes], None]] = asyncio.Queue()
     changed = asyncio.Event()
 
-    async def watch(_selector: str, _version: str, note: Callable[[Changes], None]) -> None:
+    async def watch(note: Callable[[Changes], None]) -> None:
         notes.put_nowait(note)
 
     def set_pods(**ready: bool) -> list[str]:

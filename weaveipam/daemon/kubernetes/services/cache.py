@@ -19,12 +19,11 @@ from ipaddress import ip_address, ip_network
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-from weaveipam.daemon.kubernetes.services.endpoints import EndpointCache, reduce_slice
+from weaveipam.daemon.kubernetes.services.endpoints import SELECTOR, EndpointCache, reduce_slice
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.permissions import Permission, ServicePermissions
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import (
-    ANY_VERSION,
     ApiError,
     Client,
     ForbiddenError,
@@ -158,7 +157,9 @@ class ServiceCache:
 
     def repeat_changes(self, known: Iterable[str]) -> None:
         """Makes the next `take_changes` include all Services, and those that the caller has as `known`."""
-        self._pending.update(known, filter(self._endpoints.is_listed, self._services or ()))
+        self._pending.update(known)
+        if self._endpoints.is_listed:
+            self._pending.update(self._services or ())
 
     async def _note_permission(self, permission: Permission) -> None:
         """Starts or stops the watches after an access review."""
@@ -207,8 +208,8 @@ class ServiceCache:
         self.unannounced.clear()
         self._changed()
 
-    async def _watch_slices(self, labels: str, version: str, note: Callable[[Changes], None]) -> None:
-        await self._watch(_SLICE_QUERIES, reduce_slice, note, labels, version=version)
+    async def _watch_slices(self, note: Callable[[Changes], None]) -> None:
+        await self._watch(_SLICE_QUERIES, reduce_slice, note, SELECTOR)
 
     async def _watch(
         self,
@@ -217,8 +218,6 @@ class ServiceCache:
         note: Callable[[Changes], None],
         labels: str = "",
         namespace: str | None = None,
-        *,
-        version: str = ANY_VERSION,
     ) -> None:
         """Passes all changes to `note`, using the first kind and field selector that the server supports."""
         is_listed = False
@@ -237,15 +236,7 @@ class ServiceCache:
                 self._permissions.review_soon()
 
         recovered = partial(self._end_interruption, failed)
-        start = partial(
-            follow,
-            labels=labels,
-            keep=keep,
-            failed=failed,
-            recovered=recovered,
-            may_lag=True,
-            version=version,
-        )
+        start = partial(follow, labels=labels, keep=keep, failed=failed, recovered=recovered, may_lag=True)
         for kind, fields in itertools.cycle(queries):
             with contextlib.suppress(_UnsupportedError), contextlib.ExitStack() as stack:
                 stack.callback(recovered)  # the watch may be cancelled
@@ -276,8 +267,9 @@ class ServiceCache:
         self.unannounced |= {_name_of(it): it["unannounced"] for it in changes.items if it.get("unannounced")}
         services.update(announced)
         self._uids |= {_name_of(item): item["metadata"]["uid"] for item in changes.items if "service" in item}
-        # The other Services become pending when their endpoints have been listed.
-        self._pending.update(filter(self._endpoints.is_listed, announced), removed)
+        self._pending.update(removed)
+        if self._endpoints.is_listed:  # otherwise, the list of the endpoints makes the Services pending
+            self._pending.update(announced)
         self._endpoints.update_wanted(announced, removed)
         self._end_interruption(self)
         self._allowed.set()

@@ -1,269 +1,186 @@
 """
-Watches the EndpointSlices of the announced Services, selected by the names of those Services.
+Keeps the endpoints of all Services, from one watch of EndpointSlices, while any Service is announced.
 
-The API server filters out the endpoint changes of other Services, which are the majority in most clusters.
+No selector can match only the slices of LoadBalancer Services, because hand-written slices lack the labels of
+their Service. So the watch covers the same slices as kube-proxy's, and a new Service needs no request. Each
+slice is reduced to its nodes and a checksum, and a change to another Service's slice causes no election.
 """
 
 from __future__ import annotations
 
 import asyncio
 import math
-from collections import Counter
-from collections.abc import Callable, Collection, Coroutine, Iterable, Sequence
-from dataclasses import dataclass, field
-from functools import partial
+import sys
+from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from hashlib import blake2b
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.rollouts import OVERLAP_S, Rollouts
-from weaveipam.kube.client import ANY_VERSION, Client, Object
+from weaveipam.kube.client import Client, Object
 from weaveipam.kube.discovery import SERVICE_NAME, SLICES, node_of
-from weaveipam.kube.objects import VALUES_MAX, only_identity, selector_for, selectors_for
+from weaveipam.kube.objects import selectors_for
 from weaveipam.kube.watch import Changes
 
-RECENT_MAX = 10
+_NOT_HEADLESS = "!service.kubernetes.io/headless"
+SELECTOR = f"{SERVICE_NAME},{_NOT_HEADLESS}"
 """
-The maximum number of names in the watch that new Services join first.
+The label selector of the slices that kube-proxy can use.
 
-Adding a name to a watch lists all its EndpointSlices again, so the large watches take names only in groups.
-"""
-PAUSE_S = 1.0
-"""Minimum seconds between two replacements of a watch, so that a burst of new Services shares one list."""
-
-Watch: TypeAlias = Callable[[str, str, Callable[[Changes], None]], Coroutine[None, None, None]]
-"""
-A function that runs a watch of EndpointSlices.
-
-Its arguments are a label selector, the oldest acceptable resource version, and a callback that receives the
-changes, with each item reduced by `reduce_slice`.
+A LoadBalancer Service is never headless. The daemons' own Service is, and changes whenever one restarts.
 """
 
+Watch: TypeAlias = Callable[[Callable[[Changes], None]], Coroutine[None, None, None]]
+"""A function that watches the slices that match `SELECTOR`, and passes them, reduced, to its argument."""
 
-@dataclass(slots=True)
-class _Batch:
-    """The Service names that share one watch."""
 
-    names: frozenset[str] = frozenset()
-    """The Service names whose EndpointSlices are in `slices`."""
-    slices: dict[str, dict[str, Object]] = field(default_factory=dict)
-    """The EndpointSlices by Service and then UID."""
-    services: dict[str, str] = field(default_factory=dict)
-    """The Service of each EndpointSlice, by UID."""
-    version: str = ANY_VERSION
-    task: asyncio.Task[None] | None = None
+class Endpoints(NamedTuple):
+    """The endpoints of one EndpointSlice that have a certain condition."""
+
+    nodes: tuple[str, ...]
+    checksum: int
+    """A sum, which depends neither on the order of the endpoints, nor on their distribution over slices."""
+
+
+class Slice(NamedTuple):
+    """What the election needs from an EndpointSlice."""
+
+    service: str
+    """The Service, as `NAMESPACE/NAME`."""
+    ready: Endpoints
+    serving: Endpoints
 
 
 class EndpointCache:
     """
-    Keeps the endpoints of some Services up to date while `follow` runs.
+    Keeps the endpoints of the wanted Services up to date while `follow` runs.
 
     Args:
-        watch: Runs one watch of EndpointSlices.
+        watch: Runs the watch of EndpointSlices.
         changed: Called with the Services, as `NAMESPACE/NAME`, for which `attach` may have a new result.
-        pause_s: Minimum seconds between two replacements of a watch.
         overlap_s: Seconds for which a terminating pod keeps its BGP route beside a new one.
     """
 
     def __init__(
-        self,
-        watch: Watch,
-        changed: Callable[[Iterable[str]], None],
-        pause_s: float = PAUSE_S,
-        overlap_s: float = OVERLAP_S,
+        self, watch: Watch, changed: Callable[[Iterable[str]], None], overlap_s: float = OVERLAP_S
     ) -> None:
-        self._pause_s = pause_s
         self._watch = watch
         self._changed = changed
-        self._wanted: dict[str, set[str]] = {}
-        """The Services to watch, by their names without a namespace."""
-        self._batches: list[_Batch] = []
-        self._recent = _Batch()
-        """The batch of the newest Services. It is not in `_batches`."""
-        self._listed: dict[str, _Batch] = {}
-        """The batch that has most recently listed each name."""
+        self._wanted: set[str] = set()
+        self._slices: dict[str, Slice] = {}
+        """The EndpointSlices of all Services, by UID."""
+        self._uids: dict[str, list[str]] = {}
+        """The UIDs of each Service's EndpointSlices."""
         self._due = asyncio.Event()
-        self._initial: Collection[str] | None = None
-        """The initial Service names whose endpoints have not been listed yet. None until `follow` has run."""
+        self.is_listed = False
+        """Whether the endpoints of all Services are known."""
+        self.is_complete = False
+        """Whether the endpoints of the initial Services, if there were any, have been listed."""
         self._rollouts = Rollouts(overlap_s)
 
-    @property
-    def is_complete(self) -> bool:
-        """Whether the endpoints of the initial Services have been listed."""
-        return self._initial is not None and not self._initial
-
     def update_wanted(self, added: Iterable[str], removed: Iterable[str]) -> None:
-        """Schedules the watches for new Services, and their end for others. Both are `NAMESPACE/NAME`."""
-        for name in added:
-            if _short_name(name) not in self._wanted:
-                self._due.set()
-            self._wanted.setdefault(_short_name(name), set()).add(name)
+        """Notes which Services are announced now, and which no longer are. Both are `NAMESPACE/NAME`."""
+        self._wanted.update(added)
         for name in removed:
             self._rollouts.forget(name)
-            if namesakes := self._wanted.get(_short_name(name)):
-                namesakes.discard(name)
-                if not namesakes:
-                    del self._wanted[_short_name(name)]
-                    self._due.set()
-
-    def is_listed(self, service: str) -> bool:
-        """Returns whether the endpoints of a Service, `NAMESPACE/NAME`, are known."""
-        return _short_name(service) in self._listed
+            self._wanted.discard(name)
+        self._due.set()
 
     def attach(self, service: AnnouncedService) -> AnnouncedService | None:
-        """Returns a Service with its endpoints, or None until they are listed, so it delays no other."""
-        batch = self._listed.get(_short_name(service.name))
-        if batch is None:
+        """Returns a Service with its endpoints, or None until they are listed."""
+        if not self.is_listed:
             return None
-        parts, loop = batch.slices.get(service.name, {}).values(), asyncio.get_running_loop()
-        ready, serving = _nodes(parts, "ready"), _nodes(parts, "serving")
+        parts = [self._slices[uid] for uid in self._uids.get(service.name, ())]
+        ready, serving = _nodes(it.ready for it in parts), _nodes(it.serving for it in parts)
+        loop = asyncio.get_running_loop()
         service, until = self._rollouts.extend(_with_endpoints(service, parts), ready, serving, loop.time())
         if until < math.inf:
             loop.call_at(until, self._changed, [service.name])
         return service
 
     async def follow(self) -> None:
-        """Keeps the watches up to date until cancelled. Start it after the Services are listed."""
-        self._due.set()
+        """Runs the watch while a Service is wanted, until cancelled. Start it once Services are listed."""
         async with asyncio.TaskGroup() as group:
-            while await self._due.wait():
-                self._due.clear()
-                wanted = frozenset(self._wanted)
-                if self._initial is None:
-                    self._initial = wanted
-                self._drop_unused(wanted)
-                if missing := wanted.difference(self._listed):
-                    await self._add(group, missing, wanted)
-                    await asyncio.sleep(self._pause_s)
+            while True:
+                self.is_complete = self.is_complete or not self._wanted
+                await self._wait_until(lambda: bool(self._wanted))
+                watch = group.create_task(self._watch(self._apply_changes))
+                await self._wait_until(lambda: not self._wanted)
+                watch.cancel()
+                self._slices, self._uids, self.is_listed = {}, {}, False
 
-    def _drop_unused(self, wanted: frozenset[str]) -> None:
-        """
-        Cancels the watches that cover no wanted Service.
+    async def _wait_until(self, holds: Callable[[], bool]) -> None:
+        while not holds():
+            self._due.clear()
+            await self._due.wait()
 
-        An unused name in another watch stays in its selector, because removing it would cost a new list.
-        """
-        for batch in (*self._batches, self._recent):
-            if batch.names.isdisjoint(wanted):
-                self._close(batch)
-        self._batches = [batch for batch in self._batches if batch.names]
-
-    async def _add(self, group: asyncio.TaskGroup, missing: frozenset[str], wanted: frozenset[str]) -> None:
-        """Adds the `missing` names to the recent batch or, if it overflows, moves all to the others."""
-        recent = missing | (self._recent.names & wanted)
-        if len(recent) <= RECENT_MAX:
-            await self._replace_watch(group, self._recent, recent)
-            return
-        rest = sorted(recent - missing) + sorted(missing)
-        while rest:
-            batch = next((batch for batch in self._batches if len(batch.names & wanted) < VALUES_MAX), None)
-            if batch is None:
-                self._batches.append(batch := _Batch())
-            current_names = batch.names & wanted
-            room = VALUES_MAX - len(current_names)
-            await self._replace_watch(group, batch, current_names.union(rest[:room]))
-            rest = rest[room:]
-        self._close(self._recent)
-
-    async def _replace_watch(self, group: asyncio.TaskGroup, batch: _Batch, names: frozenset[str]) -> None:
-        """Makes a batch watch `names`, and waits for their list. Until then, the old slices stay in use."""
-        for replaced in (batch, self._recent):
-            if replaced.task is not None:
-                replaced.task.cancel()
-        # The list must not be older than anything that is already known about these names.
-        version, listed = max(batch.version, self._recent.version, key=int), asyncio.Event()
-        note = partial(self._apply_changes, batch, names, listed)
-        batch.task = group.create_task(self._watch(selector_for(SERVICE_NAME, names), version, note))
-        await listed.wait()
-
-    def _apply_changes(
-        self, batch: _Batch, names: frozenset[str], listed: asyncio.Event, changes: Changes
-    ) -> None:
+    def _apply_changes(self, changes: Changes) -> None:
+        changed: set[str] = set()
         if changes.version:
-            self._reset(batch, names)
-        for part in (*changes.deleted, *changes.items):
-            self._remove_slice(batch, part["metadata"]["uid"])
-        for part in changes.items:
-            uid, service = part["metadata"]["uid"], part["service"]
-            batch.slices.setdefault(service, {})[uid], batch.services[uid] = part, service
-            self._changed([service])
-        batch.version = (
-            changes.version or (changes.items or changes.deleted)[0]["metadata"]["resourceVersion"]
-        )
-        if self._initial:
-            self._initial = set(self._initial) - names
-        listed.set()
-
-    def _close(self, batch: _Batch) -> None:
-        if batch.task is not None:
-            batch.task.cancel()
-        self._reset(batch, frozenset())
-        batch.version = ANY_VERSION
-
-    def _reset(self, batch: _Batch, names: frozenset[str]) -> None:
-        """Empties a batch, and makes it responsible for `names`."""
-        dropped = {name for name in batch.names - names if self._listed.get(name) is batch}
-        for name in dropped:
-            del self._listed[name]
-        self._listed.update(dict.fromkeys(names, batch))
-        batch.names, batch.slices, batch.services = names, {}, {}
-        self._changed(service for name in names | dropped for service in self._wanted.get(name, ()))
-
-    def _remove_slice(self, batch: _Batch, uid: str) -> None:
-        service = batch.services.pop(uid, None)
-        if service is None:
-            return
-        del batch.slices[service][uid]
-        if not batch.slices[service]:
-            del batch.slices[service]
-        self._changed([service])
+            self._slices, self._uids = {}, {}
+            self.is_listed = self.is_complete = True
+            changed.update(self._wanted)
+        for item in (*changes.deleted, *changes.items):
+            if old := self._slices.pop(item["metadata"]["uid"], None):
+                self._uids[old.service].remove(item["metadata"]["uid"])
+                if not self._uids[old.service]:
+                    del self._uids[old.service]
+                changed.add(old.service)
+        for item in changes.items:
+            uid, new = item["metadata"]["uid"], item["slice"]
+            self._slices[uid] = new
+            self._uids.setdefault(new.service, []).append(uid)
+            changed.add(new.service)
+        if affected := changed & self._wanted:
+            self._changed(affected)
 
 
 async def list_endpoints(client: Client, services: Sequence[AnnouncedService]) -> list[AnnouncedService]:
     """Returns the Services with their current endpoints, without watching them. Raises ApiError."""
-    slices: dict[str, list[Object]] = {}
-    for labels in selectors_for(SERVICE_NAME, (_short_name(service.name) for service in services)):
-        for part in (await client.listing(SLICES[0], labels=labels, keep=reduce_slice)).items:
-            slices.setdefault(part["service"], []).append(part)
+    slices: dict[str, list[Slice]] = {}
+    for names in selectors_for(SERVICE_NAME, (service.name.partition("/")[2] for service in services)):
+        listing = await client.listing(SLICES[0], labels=f"{names},{_NOT_HEADLESS}", keep=reduce_slice)
+        for item in listing.items:
+            slices.setdefault(item["slice"].service, []).append(item["slice"])
     return [_with_endpoints(service, slices.get(service.name, ())) for service in services]
 
 
-def _with_endpoints(service: AnnouncedService, parts: Collection[Object]) -> AnnouncedService:
+def _with_endpoints(service: AnnouncedService, parts: Collection[Slice]) -> AnnouncedService:
     if not parts:
         return service
     # Like kube-proxy, use terminating pods only if there are no others.
-    state = "ready" if any(part["ready"] for part in parts) else "serving"
-    return service._replace(
-        endpoints=sorted(_nodes(parts, state)), backends=sum(sum(part[state].values()) for part in parts)
-    )
+    usable = [part.ready for part in parts if part.ready.nodes] or [part.serving for part in parts]
+    return service._replace(endpoints=sorted(_nodes(usable)), backends=sum(it.checksum for it in usable))
 
 
-def _nodes(parts: Iterable[Object], state: str) -> set[str]:
-    return {node for part in parts for node in part[state]}
+def _nodes(parts: Iterable[Endpoints]) -> set[str]:
+    return {node for part in parts for node in part.nodes}
 
 
 def reduce_slice(item: Object) -> Object:
-    """Reduces an EndpointSlice to its Service, and a checksum of the endpoints on each node."""
+    """Reduces an EndpointSlice to its UID, its resource version and a `Slice`."""
     metadata = item["metadata"]
-    ports = sorted(f"{port.get('name')} {port.get('port')}" for port in item.get("ports") or ())
-    ready: Counter[str] = Counter()
-    serving: Counter[str] = Counter()
+    ports = str(sorted(f"{port.get('name')} {port.get('port')}" for port in item.get("ports") or ()))
+    ready: dict[str, int] = {}
+    serving: dict[str, int] = {}
     for entry in item.get("endpoints") or ():
-        # A sum depends neither on the order of the endpoints, nor on their distribution over slices.
         checksum = int.from_bytes(
             blake2b(f"{entry.get('addresses')}{ports}".encode(), digest_size=4).digest()
         )
-        conditions = entry.get("conditions") or {}
+        node, conditions = node_of(entry), entry.get("conditions") or {}
         if conditions.get("ready") is not False:
-            ready[node_of(entry)] += checksum
+            ready[node] = ready.get(node, 0) + checksum
         if conditions.get("serving"):
-            serving[node_of(entry)] += checksum
+            serving[node] = serving.get(node, 0) + checksum
+    # A slice that has lost its labels arrives once more, as a deletion.
+    service = f"{metadata['namespace']}/{(metadata.get('labels') or {}).get(SERVICE_NAME)}"
+    packed = _pack(ready)
     return {
-        **only_identity(item),
-        "service": f"{metadata['namespace']}/{metadata['labels'].get(SERVICE_NAME)}",
-        "ready": ready,
-        "serving": serving,
+        "metadata": {"uid": metadata["uid"], "resourceVersion": metadata["resourceVersion"]},
+        "slice": Slice(service, packed, packed if serving == ready else _pack(serving)),
     }
 
 
-def _short_name(name: str) -> str:
-    return name.partition("/")[2]
+def _pack(checksums: Mapping[str, int]) -> Endpoints:
+    """Converts the checksum of each node to a form that needs only a pointer for each node."""
+    return Endpoints(tuple(map(sys.intern, checksums)), sum(checksums.values()))

@@ -196,7 +196,7 @@ async def test_the_condition_decides(any_kubeconfig: Path) -> None:
 
 @pytest.mark.slow
 async def test_a_new_service_needs_no_request(own_api_server: ApiServer) -> None:
-    """Its endpoints come from the running watch, and a change to one Service updates no other."""
+    """Its endpoints come from the running watch, and only a change that matters updates a Service."""
     count = 10
 
     def nodes_in(services: Mirror) -> list[str]:
@@ -219,6 +219,7 @@ async def test_a_new_service_needs_no_request(own_api_server: ApiServer) -> None
             for number in range(count):
                 await create_service(admin, f"web-{number}", [GOOD], "b")
             updates = (await complete).updates
+            await admin.patch(SERVICES, "web-0", {"metadata": {"annotations": {"a": "b"}}}, "default")
             await admin.patch(SLICES[0], "first", {"endpoints": [endpoint("c", ready=True)]}, "default")
             assert updates + 1 == (await until(lambda services: "c" in nodes_in(services))).updates
             assert client.slice_reads == 2, "one list and one watch"

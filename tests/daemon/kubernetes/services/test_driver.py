@@ -26,7 +26,7 @@ from weaveipam.core.protocol.requests.status import (
     MemberView,
 )
 from weaveipam.core.protocol.values import Endpoint, MemberState
-from weaveipam.daemon.kubernetes.services.driver import ElectionDriver
+from weaveipam.daemon.kubernetes.services.driver import INLINE_MAX, ElectionDriver
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.snapshot import FILE_NAME, Snapshot, SnapshotWriter
 from weaveipam.kube.access import Access, from_kubeconfig
@@ -131,6 +131,22 @@ async def test_a_daemon_that_starts_takes_no_address_of_another(
                 answer = json.loads(await loop.poll(None, answer["version"], PATIENCE_S))
 
     assert chosen == answer["addresses"][0]["node"]
+
+
+async def test_an_election_in_a_thread(tmp_path: Path) -> None:
+    """A step with many Services leaves the event loop, and a poll waits for its whole result."""
+    services = [
+        AnnouncedService(f"a/{it}", [Announced(f"192.0.2.{it}", "local")], is_local=False, endpoints=["b"])
+        for it in range(10, 10 + INLINE_MAX)
+    ]
+    SnapshotWriter(tmp_path / FILE_NAME).write(Snapshot(services))
+
+    async with Client(Access("")) as client, asyncio.timeout(PATIENCE_S):
+        loop = ElectionDriver(client, "a", tmp_path, Gossip(a=profile(1), b=profile(2)).ask)
+        async with in_background(loop.follow()):
+            answer = json.loads(await loop.poll(profile(1), None, 0))
+
+    assert len(answer["addresses"]) == INLINE_MAX
 
 
 async def test_the_profile_follows_the_pod(tmp_path: Path) -> None:

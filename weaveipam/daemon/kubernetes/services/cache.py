@@ -265,11 +265,13 @@ class ServiceCache:
         for name in (*removed, *announced):
             self.unannounced.pop(name, None)
         self.unannounced |= {_name_of(it): it["unannounced"] for it in changes.items if it.get("unannounced")}
+        # Most updates, such as the controller's record of the announcing node, do not affect the election.
+        changed = [name for name, new in announced.items() if changes.version or new != services.get(name)]
         services.update(announced)
         self._uids |= {_name_of(item): item["metadata"]["uid"] for item in changes.items if "service" in item}
         self._pending.update(removed)
         if self._endpoints.is_listed:  # otherwise, the list of the endpoints makes the Services pending
-            self._pending.update(announced)
+            self._pending.update(changed)
         self._endpoints.update_wanted(announced, removed)
         self._end_interruption(self)
         self._allowed.set()

@@ -59,6 +59,12 @@ from weaveipam.system.tasks import Work, restarting
 
 PAUSE_FACTOR = 4
 """The pause after an election, as a multiple of the CPU time that it took. A new report ends the pause."""
+INLINE_MAX = 100
+"""
+The most Services and members, in total, for which a step runs in the event loop.
+
+Even a full election takes only milliseconds then, and a typical step costs less than switching to a thread.
+"""
 STORE_S = 5.0
 """Minimum seconds between two writes of the snapshot to disk."""
 
@@ -114,8 +120,9 @@ class ElectionDriver:
         self._inputs = Inputs(None, None, servers=stored.servers, calico=stored.calico)
         """The inputs of the latest step."""
         self._stepped = asyncio.Condition()
-        """Its lock is held during each step, which has `_state` to itself in another thread."""
+        """Its lock is held during each step, which may use `_state` in another thread."""
         self._is_electing = False
+        self._others_alive = 0
         self._outcome = Outcome(None, math.inf)
         self._addresses: dict[str, Sequence[AnnouncedService]] = {}
         """All Service addresses, accumulated from `Outcome.addresses`."""
@@ -336,7 +343,7 @@ class ElectionDriver:
         state, last = self._state, self._inputs
         inputs, hosts, prerequisites = await self._read_inputs(), state.hosts, state.prerequisites
         async with self._stepped:
-            outcome = await asyncio.to_thread(state.step, inputs, time.monotonic())
+            outcome = await self._step(inputs)
             self._failure.succeed(state.table)
             self._publish(outcome)
             if inputs.report is not None:
@@ -351,6 +358,14 @@ class ElectionDriver:
         if prerequisites != state.prerequisites:
             self._needs_store.set()
         return outcome.wake_at
+
+    async def _step(self, inputs: Inputs) -> Outcome:
+        """Runs a step of the state machine, in a thread if it could delay gossip and allocations."""
+        state = self._state
+        members = max(self._others_alive, len(state.hosts))
+        if members + len(state.results.services) + len(inputs.services or ()) <= INLINE_MAX:
+            return state.step(inputs, time.monotonic())
+        return await asyncio.to_thread(state.step, inputs, time.monotonic())
 
     def _publish(self, outcome: Outcome) -> None:
         if outcome.advertising != self._outcome.advertising:
@@ -411,6 +426,7 @@ class ElectionDriver:
             self._ask(GetServicePools()), self._ask(GetFormationStatus()), self._ask(GetMembers(after))
         )
         if isinstance(node, FormationStatus) and node.cluster_id and isinstance(members, MemberList):
+            self._others_alive = node.others_alive
             return pools, members
         return pools, None
 

@@ -14,6 +14,7 @@ from itertools import chain
 from pathlib import Path
 from statistics import median
 from typing import NamedTuple
+from uuid import UUID
 
 from simulations.bench.bench import Bench, FailedError
 from simulations.bench.load_balancers import LoadBalancer, MetalLB, Weaveipam
@@ -26,13 +27,24 @@ from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.processes import cpu_s, memory_bytes
 from simulations.testbeds.hosts.segments import UPLINK
 from simulations.testbeds.third_party import find_supplied
-from weaveipam.kube.client import Client
+from weaveipam.kube.client import Client, Object
+from weaveipam.kube.discovery import SLICES
 from weaveipam.kube.service_status import SERVICES
 from weaveipam.routing.services.claims import PROBES_PER_ROUND, RESPONSE_TIMEOUT_S
 
 TITLE = "Beside MetalLB"
-NODES, MANY, SINGLES, IDLE_S = 3, 500, 7, 30
-PAUSE_S, TIMEOUT_S = 1.3, 300.0
+NODES, MANY, ROUNDS, IDLE_S = 3, 500, 7, 30
+TOGETHER = 10
+"""The number of Services that are created without a pause between them, as by a Helm chart."""
+SPREAD_S_MAX = 0.1
+"""The most seconds between the announcements of the first and the last of those Services."""
+CHANGES, CHANGES_PER_S = 500, 100
+"""How many changes are made to the endpoints of a Service without an address, and how quickly."""
+SETTLE_S = 3.0
+"""Seconds for the work that follows an announcement, such as events and repeated gratuitous ARP."""
+BASELINE_S = 10.0
+"""Seconds for which the idle CPU usage is measured. It covers one period of the nodes' regular checks."""
+TIMEOUT_S = 300.0
 PROBE_S = PROBES_PER_ROUND * RESPONSE_TIMEOUT_S
 _ARP, _RECEIVE_BUFFER = 0x806, 33
 """`ETH_P_ARP` and `SO_RCVBUFFORCE`."""
@@ -51,6 +63,19 @@ class Reading(NamedTuple):
     unit: str
     factor: float | None = None
     allowance: float = 0.0
+    is_difference: bool = False
+    """Whether the idle usage is subtracted."""
+
+
+class _Rounds(NamedTuple):
+    """What it takes to announce Services that are created at the same time."""
+
+    first_s: float
+    """The median time until the first announcement."""
+    spread_s: float
+    """The median time from the first announcement to the last."""
+    cpu_s: float
+    """The mean CPU time of all nodes for each Service."""
 
 
 class _Announcements:
@@ -103,6 +128,9 @@ class _Run:
             await asyncio.sleep(self._bench.scaled(15))
             await self._add_singly(client, "A new Service")
             await self._idle()
+            await self._add_together(client)
+            for size in (3, 100):
+                await self._change_other_endpoints(client, size)
             many = self._bench.scaled(MANY)
             await self._add_many(client, many)
             await self._add_singly(client, f"A new Service, with {many} existing")
@@ -124,8 +152,9 @@ class _Run:
             item = {"metadata": {"name": name}, "spec": {**spec, "selector": {"app": name}}}
             await client.create(SERVICES, item, "default")
 
-    async def _wait(self, began: float) -> float:
-        return await self._heard.wait(lambda: len(self._heard.senders) >= self._count, began)
+    async def _wait(self, began: float, missing: int = 0) -> float:
+        """Returns the seconds from `began` until at most `missing` Services are unannounced."""
+        return await self._heard.wait(lambda: len(self._heard.senders) >= self._count - missing, began)
 
     def _sum_over_nodes(self, read: Callable[[int], float]) -> float:
         return sum(map(read, chain(*self._product.nodes.values())))
@@ -134,19 +163,58 @@ class _Run:
         log = self._audit.read_text()
         return sum(log.count(f'"verb":"{verb}"') for verb in verbs)
 
-    async def _add_singly(self, client: Client, text: str) -> None:
-        times, before = [], self._sum_over_nodes(cpu_s)
-        for _ in range(self._bench.scaled(SINGLES)):
-            names = await self._prepare(client, 1)
-            await asyncio.sleep(PAUSE_S)
+    async def _start_cpu_meter(self) -> Callable[[], float]:
+        """Measures the idle nodes, and returns a function for the CPU time that they then use in addition."""
+        before_s = self._sum_over_nodes(cpu_s)
+        await asyncio.sleep(BASELINE_S)
+        start_s, began = self._sum_over_nodes(cpu_s), time.monotonic()
+        idle_share = (start_s - before_s) / BASELINE_S
+
+        def read() -> float:
+            idle_s = idle_share * (time.monotonic() - began)
+            return max(0.0, self._sum_over_nodes(cpu_s) - start_s - idle_s)
+
+        return read
+
+    async def _add_rounds(self, client: Client, count: int) -> _Rounds:
+        """Repeatedly creates `count` Services at the same time, and returns the typical result."""
+        firsts, spreads, read_cpu_s = [], [], await self._start_cpu_meter()
+        for _ in range(self._bench.scaled(ROUNDS)):
+            names = await self._prepare(client, count)
             self._heard.catch_up()
             began = time.monotonic()
-            await self._create(client, names)
-            times.append(await self._wait(began))
-        await asyncio.sleep(PAUSE_S)
-        spent_s = self._sum_over_nodes(cpu_s) - before
-        self._values[Reading(f"{text}, until its announcement", "s", 4, PROBE_S)] = median(times)
-        self._values[Reading(f"{text}, CPU time of all nodes", "s", 3)] = spent_s / len(times)
+            async with asyncio.TaskGroup() as group:
+                for name in names:
+                    group.create_task(self._create(client, [name]))
+                firsts.append(await self._wait(began, missing=count - 1))
+                spreads.append(await self._wait(began) - firsts[-1])
+            await asyncio.sleep(SETTLE_S)
+        return _Rounds(median(firsts), median(spreads), read_cpu_s() / len(firsts) / count)
+
+    async def _add_singly(self, client: Client, text: str) -> None:
+        rounds = await self._add_rounds(client, 1)
+        self._values[Reading(f"{text}, until its announcement", "s", 4, PROBE_S)] = rounds.first_s
+        self._values[Reading(f"{text}, CPU time of all nodes", "s", 1, is_difference=True)] = rounds.cpu_s
+
+    async def _add_together(self, client: Client) -> None:
+        rounds, text = await self._add_rounds(client, TOGETHER), f"{TOGETHER} Services together"
+        self._values |= {
+            Reading(f"{text}, until the first announcement", "s", 4, PROBE_S): rounds.first_s,
+            Reading(f"{text}, from the first to the last", "s", 0, SPREAD_S_MAX): rounds.spread_s,
+            Reading(f"{text}, CPU time of all nodes for each", "s", 1, is_difference=True): rounds.cpu_s,
+        }
+
+    async def _change_other_endpoints(self, client: Client, size: int) -> None:
+        """Changes a slice with `size` endpoints, whose Service is no load balancer."""
+        name, count = f"other-{size}", self._bench.scaled(CHANGES)
+        await create_slice(client, name, ())
+        read_cpu_s, began = await self._start_cpu_meter(), time.monotonic()
+        for number in range(count):
+            endpoints = [_endpoint(number + offset) for offset in range(size)]
+            await client.patch(SLICES[0], name, {"endpoints": endpoints}, "default")
+            await asyncio.sleep(began + (number + 1) / CHANGES_PER_S - time.monotonic())
+        text = f"A change among {size} endpoints of another Service, CPU time of a node"
+        self._values[Reading(text, "s", 1, is_difference=True)] = read_cpu_s() / NODES / count
 
     async def _idle(self) -> None:
         await asyncio.sleep(self._bench.scaled(10))
@@ -185,6 +253,17 @@ class _Run:
         self._values[reading] = await self._heard.wait(lambda: hardware not in senders, began)
 
 
+def _endpoint(number: int) -> Object:
+    """Returns an endpoint with the fields that Kubernetes writes for a pod."""
+    pod = {"kind": "Pod", "namespace": "default", "name": f"other-{number}", "uid": str(UUID(int=number))}
+    return {
+        "addresses": [f"10.33.{number // 250}.{number % 250 + 1}"],
+        "conditions": {"ready": True, "serving": True, "terminating": False},
+        "nodeName": f"worker-{number}",
+        "targetRef": pod,
+    }
+
+
 def _measure_product(bench: Bench, kind: type[LoadBalancer]) -> dict[Reading, float]:
     bench.progress(kind.__name__)
     (folder := bench.directory / kind.__name__).mkdir()
@@ -208,11 +287,20 @@ def measure(bench: Bench) -> list[Table]:
     rows = []
     for reading, value in ours.items():
         other = theirs.get(reading)
-        bar = reading.factor * other + reading.allowance if reading.factor and other else None
-        rows.append(Row(text=reading.text, unit=reading.unit, values=[value, other], bar=[bar, None]))
+        bar = reading.factor * other + reading.allowance if reading.factor is not None and other else None
+        rows.append(
+            Row(
+                text=reading.text,
+                unit=reading.unit,
+                values=[value, other],
+                bar=[bar, None],
+                is_difference=reading.is_difference,
+            )
+        )
     text = (
         f"Each product runs with its defaults on {NODES} nodes in layer 2 mode, against a real API server and"
         " without kube-proxy. An announcement is the first gratuitous ARP packet, before which weaveipam"
-        f" probes {PROBE_S * 1000:.0f} ms for a duplicate IP. Memory is RSS."
+        f" probes {PROBE_S * 1000:.0f} ms for a duplicate IP. The CPU time of a Service or a change excludes"
+        " what idle nodes use. Memory is RSS."
     )
     return [Table(title=TITLE, text=text, columns=["weaveipam", "MetalLB"], rows=rows)]

@@ -47,7 +47,8 @@ def test_a_setting_is_printed_as_it_was_read(setting: Setting) -> None:
     value = setting.choices[-1] if setting.choices else EXAMPLES[setting.type]
     if setting.default is True:
         value = False
-    needed = {"services": "local"} if setting.key.startswith(("service_", "announcer_", "fast_")) else {}
+    prefixes = "service_", "announcer_", "fast_", "preferred_", "rebalance"
+    needed = {"services": "local"} if setting.key.startswith(prefixes) else {}
     pool = parse_pool({"name": "p", "ranges": ["10.0.0.0/24"], **needed, setting.key: value})
 
     assert value == pool_table(pool).get(setting.key)

@@ -81,6 +81,8 @@ class PoolDefinition(RangeOptions, total=False):
     service_selector: str
     announcer_selector: str
     announcer_interfaces: list[str]
+    preferred_announcers: str
+    rebalance: bool
     fast_failover: bool
     pods: bool
     masquerade: bool

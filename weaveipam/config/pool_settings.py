@@ -284,6 +284,19 @@ _SETTINGS = (
         "Announce the pool's Services only on matching interfaces.",
     ),
     Setting(
+        "preferred_announcers",
+        Type.SELECTOR,
+        "--preferred-announcers S",
+        "Announce layer 2 addresses from nodes that match this label selector, whenever one of them can.",
+    ),
+    Setting(
+        "rebalance",
+        Type.SWITCH,
+        "--rebalance",
+        "Move layer 2 addresses back to their home nodes, if that breaks no connection. Default: on.",
+        default=True,
+    ),
+    Setting(
         "fast_failover",
         Type.SWITCH,
         "--fast-failover",

@@ -13,10 +13,11 @@ from weaveipam.core.protocol.wording import listed
 
 _NOT_FOR_SERVICES = ("dns", "routes", "vlan", "masquerade", "cooldown")
 """The settings that no Service notices. The controller requests specific addresses, without a cooldown."""
+_ONLY_LAYER2 = ("announcer_interfaces", "preferred_announcers", "rebalance", "fast_failover")
 _NOT_FOR_MODE = {
-    "none": ("announcer_selector", "announcer_interfaces", "node_selector", "fast_failover"),
-    "bgp": ("announcer_interfaces", "fast_failover"),
-    "remote": ("announcer_interfaces", "fast_failover"),
+    "none": ("announcer_selector", "node_selector", *_ONLY_LAYER2),
+    "bgp": _ONLY_LAYER2,
+    "remote": _ONLY_LAYER2,
 }
 """The settings that a Service pool ignores in each mode."""
 _CLIENT_SELECTORS = ("namespace_selector", "pod_selector", "service_selector")

@@ -41,7 +41,14 @@ _SIMPLE_SETTINGS = tuple(
     for setting in SETTINGS.values()
     if setting.is_simple and setting.attribute in Pool.__dataclass_fields__
 )
-_SERVICE_SETTINGS = ("service_selector", "announcer_selector", "announcer_interfaces", "fast_failover")
+_SERVICE_SETTINGS = (
+    "service_selector",
+    "announcer_selector",
+    "announcer_interfaces",
+    "preferred_announcers",
+    "rebalance",
+    "fast_failover",
+)
 """The settings that only a Service pool can have."""
 
 
@@ -166,7 +173,7 @@ def _check_services(table: Table, fields: Mapping[str, Any]) -> None:
     mode = fields["services"]
     if not mode:
         for key in _SERVICE_SETTINGS:
-            if key in table and fields[key]:
+            if key in table and fields[key] != Pool.__dataclass_fields__[key].default:
                 table.reject(key, "the pool serves no Services. Add services, for example layer2")
         return
     if not table.get("services"):

@@ -66,7 +66,8 @@ POOL_VALUES: dict[str, Callable[[Random], Any]] = {
     "masquerade": lambda rng: rng.random() < 0.5,
     "announcer_interfaces": lambda rng: (rng.choice(NAMES),),
     **dict.fromkeys(("disabled", "manual", "restricted", "fast_failover"), lambda _: True),
-    "pods": lambda _: False,
+    **dict.fromkeys(("pods", "rebalance"), lambda _: False),
+    "preferred_announcers": lambda _: "a=b",
     **dict.fromkeys(("cooldown_s", "limit", "node_limit"), lambda _: 16),
     **{f"{it}_selector": random_selector for it in ("node", "namespace", "pod", "service", "announcer")},
 }

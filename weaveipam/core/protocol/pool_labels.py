@@ -115,6 +115,8 @@ _FORMATS: Mapping[str, _Format] = {
     "fast_failover": _switch("weaveipam.io/fast-failover"),
     "announcer_selector": _text("weaveipam.io/announcer-selector"),
     "announcer_interfaces": _words("weaveipam.io/announcer-interfaces"),
+    "preferred_announcers": _text("weaveipam.io/preferred-announcers"),
+    "rebalance": _switch("weaveipam.io/rebalance", default=True),
 }
 """The format of each field that is stored in labels."""
 _SERVICE_FORMATS = {**_FORMATS, "manual": _switch(MANUAL_LABEL)}

@@ -339,6 +339,10 @@ class Pool:
     """Regular expressions for the whole names of the announcing interfaces. By default, all interfaces."""
     pods: bool = True
     """If False, pods get its addresses only on request, and the wildcard of `routes.pools` skips it."""
+    preferred_announcers: str = ""
+    """The selector for the nodes that announce the layer 2 addresses whenever one of them can."""
+    rebalance: bool = True
+    """Whether layer 2 addresses return to their home nodes."""
 
     @property
     def is_opt_in_for_pods(self) -> bool:

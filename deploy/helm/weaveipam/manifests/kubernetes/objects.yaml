@@ -199,6 +199,15 @@ spec:
                   type: array
                   items:
                     type: string
+                preferredAnnouncers:
+                  description: A label selector for the nodes that announce layer 2 addresses whenever one of
+                    them can. Other nodes take over at a failure, and hand the addresses back afterwards.
+                  type: string
+                rebalance:
+                  description: Whether a layer 2 address returns to its home node, which spreads the addresses
+                    without breaking a connection. If false, an address moves only when its node cannot keep
+                    it. Defaults to true.
+                  type: boolean
                 fastFailover:
                   description: Whether a layer 2 address fails over after its node has not responded for 0.5
                     seconds instead of 2.6. Each failover resets open connections, which would otherwise

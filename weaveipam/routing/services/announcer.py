@@ -19,6 +19,7 @@ from weaveipam.routing.model import Address
 from weaveipam.routing.services.choice import Choice, Response
 from weaveipam.routing.services.draining import Draining
 from weaveipam.routing.services.evidence import HostEvidence
+from weaveipam.routing.services.filter_watch import FOREIGN
 from weaveipam.routing.services.forwarding_support import ForwardingSupport
 from weaveipam.routing.services.gratuitous_arp import GratuitousArp
 from weaveipam.routing.services.holdings import Holdings
@@ -192,6 +193,9 @@ class Announcer:
 
     def note_filtered(self, probe: ProbeFilter, dropped: Collection[Address], now: float) -> None:
         """Takes the result of a `ProbeFilter` that has proved something."""
+        if FOREIGN in probe.addresses:
+            self._evidence.sources.note_result(probe, dropped, now)
+            return
         if any(address not in self._planner.staying for address in dropped):
             return  # the probed node may have just taken the address
         before = self._evidence.filters.evidence
@@ -256,7 +260,9 @@ class Announcer:
             ),
             bond_ports=self.host.bond_ports,
             draining=self._draining.addresses,
-            can_forward=self._draining.can_read and self._forwarding.is_confirmed,
+            can_forward=self._draining.can_read
+            and self._forwarding.is_confirmed
+            and self._evidence.sources.passes,
         )
 
     @property

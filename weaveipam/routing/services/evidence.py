@@ -8,7 +8,7 @@ from itertools import chain
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.fitness import BRIDGE_DROPS, DEFAULT_ROUTE, IPVS, PROXY_RULES, Fault
 from weaveipam.routing.model import Address
-from weaveipam.routing.services.filter_watch import FilterWatch
+from weaveipam.routing.services.filter_watch import FilterWatch, SourceWatch
 from weaveipam.routing.services.interfaces import Interfaces
 from weaveipam.routing.services.messages import ProbeFilter, ReadProxyRules
 from weaveipam.routing.services.planner import Planner
@@ -26,6 +26,7 @@ class HostEvidence:
         self._planner = planner
         self._session = session
         self.filters = FilterWatch()
+        self.sources = SourceWatch()
         self.proxy_rules: Mapping[int, bool] = {}
         """Whether kube-proxy has rules in each IP version, as far as that is known."""
 
@@ -50,7 +51,9 @@ class HostEvidence:
         if response.checks_proxy_rules:
             yield ReadProxyRules()
         can_probe = self._config.monitor_paths and self._host.facts.can_probe and not self._host.has_ipvs
-        yield from self.filters.step(response.watched if can_probe else (), self._uncontested, now)
+        targets = response.watched if can_probe else ()
+        yield from self.filters.step(targets, self._uncontested, now)
+        yield from self.sources.step(targets, now)
 
     def _uncontested(self, device: str, own: Address) -> list[Address]:
         """Returns the addresses that only this host holds, in the subnet of its `own` address."""

@@ -4,6 +4,9 @@ Detects a network that drops this node's packets from Service addresses.
 Port security in a cloud or hypervisor, and dynamic ARP inspection in a switch, accept only a node's own
 address. A probe from a Service address redirects its receiver, so only the holder may send one. Once the
 addresses have left, the evidence can therefore only expire, which takes longer each time.
+
+A network that allows the Service addresses may still drop forwarded packets, whose source is a client.
+`SourceWatch` detects that.
 """
 
 from __future__ import annotations
@@ -24,6 +27,10 @@ MEMORY_S = (300.0, 3600.0)
 """The first and the longest time for which evidence lasts. Each expiry doubles it."""
 SAMPLE_MAX = 4
 """The most addresses in a probe. If all are dropped, the link counts as broken for any address."""
+FOREIGN = IPv4Address("192.0.0.8")
+"""The dummy address of RFC 7600, which no host has and no filter allows."""
+SOURCE_RETRY_S, SOURCE_INTERVAL_S = 30.0, 3600.0
+"""Seconds between probes from `FOREIGN` that prove nothing, and between those that do."""
 _PEERS_MAX = 2
 _WHY = "is behind a filter on {} that drops its packets from Service addresses, such as {}"
 
@@ -68,15 +75,11 @@ class FilterWatch:
             if now >= state.expires_at:
                 state.fault, state.dropped, state.expires_at = None, (), math.inf
                 state.memory_s = min(2 * state.memory_s, MEMORY_S[1])
-        peers: dict[tuple[str, Address], list[tuple[Address, str]]] = {}
-        for it in targets:
-            if it.node and isinstance(it.source, IPv4Address):
-                peers.setdefault((it.device, it.source), []).append((it.address, it.hardware))
-        for (device, own), found in peers.items():
+        for (device, own), peers in _peers_by_link(targets).items():
             state = self._links.setdefault(device, _LinkState())
             if now >= state.due_at and (held := held_on(device, own)):
                 state.due_at = now + INTERVAL_S
-                yield ProbeFilter(device, state.choose_sample(held), own, dict(found[:_PEERS_MAX]))
+                yield ProbeFilter(device, state.choose_sample(held), own, peers)
 
     def note_result(self, probe: ProbeFilter, dropped: Collection[Address], now: float) -> bool:
         """Takes the result of a probe. Returns whether packets pass again."""
@@ -100,3 +103,47 @@ class FilterWatch:
             )
             state.expires_at = now + state.memory_s
         return bool(before) and not dropped
+
+
+class SourceWatch:
+    """Probes whether each link passes this node's packets from a foreign address."""
+
+    def __init__(self) -> None:
+        self._due_at: dict[str, float] = {}
+        self._unproven: set[str] = set()
+
+    @property
+    def passes(self) -> bool:
+        """Whether all links that can be probed have passed their latest probe."""
+        return not self._unproven
+
+    def step(self, targets: Iterable[Target], now: float) -> Iterator[ProbeFilter]:
+        """Yields the due probes."""
+        links = _peers_by_link(targets)
+        for device in self._unproven.difference(device for device, _ in links):
+            self._unproven.remove(device)
+            del self._due_at[device]
+        for (device, own), peers in links.items():
+            if device not in self._due_at:
+                self._unproven.add(device)
+            if now >= self._due_at.get(device, now):
+                self._due_at[device] = now + SOURCE_RETRY_S
+                yield ProbeFilter(device, [FOREIGN], own, peers)
+
+    def note_result(self, probe: ProbeFilter, dropped: Collection[Address], now: float) -> None:
+        """Takes the result of a probe."""
+        self._due_at[probe.device] = now + SOURCE_INTERVAL_S
+        self._unproven.discard(probe.device)
+        if dropped:
+            self._unproven.add(probe.device)
+
+
+def _peers_by_link(targets: Iterable[Target]) -> dict[tuple[str, Address], dict[Address, str]]:
+    """Returns the MAC addresses of a few nodes for each device and its own IPv4 address."""
+    links: dict[tuple[str, Address], dict[Address, str]] = {}
+    for it in targets:
+        if it.node and isinstance(it.source, IPv4Address):
+            peers = links.setdefault((it.device, it.source), {})
+            if len(peers) < _PEERS_MAX:
+                peers[it.address] = it.hardware
+    return links

@@ -17,6 +17,7 @@ from random import Random
 from support.failover import Segment
 from weaveipam.core.protocol.fitness import ADDRESS_FILTERED
 from weaveipam.core.protocol.node_profile import HANDOVER_S, Address
+from weaveipam.daemon.kubernetes.services.homes import OFFER_S, SETTLE_S
 from weaveipam.routing.services import messages
 from weaveipam.routing.services.filter_watch import MEMORY_S
 
@@ -219,13 +220,16 @@ def run_seed(seed: int) -> str:
         host.delays = {kind: rng.choice([0, 0.002, 0.03]) for kind in slow}
         host.support = messages.KernelSupport(rng.random() < 0.8, rng.random() < 0.8)
     segment.proxies = dict.fromkeys(segment.names, "healthy")
+    segment.settings["rebalance"] = False  # so that every move needs a fault as its cause
     segment.run(5)
     in_process = "".join(name for name, host in segment.hosts.items() if not host.support.responds)
     history = [f"seed {seed}, nodes {segment.names}, {segment.mode}, in process: {in_process}"]
     try:
         # Consecutive seeds start with each kind of fault in turn, so that a few dozen seeds miss none.
         checks: list[Callable[..., None]] = [partial(_check_fault, kind=_ALL[seed % len(_ALL)])]
-        checks += rng.choices([_overlap_faults, _check_fault, _check_verdict], [5, 4, 3], k=ROUNDS - 1)
+        checks += rng.choices(
+            [_overlap_faults, _check_fault, _check_verdict, _disturb_moves], [5, 4, 3, 2], k=ROUNDS - 1
+        )
         for check in checks:
             segment.changes.clear()
             check(segment, rng, history)
@@ -292,6 +296,20 @@ def _check_verdict(segment: Segment, rng: Random, history: list[str]) -> None:
 
 def _taken(segment: Segment) -> list[Address]:
     return sorted(address for _, _, verb, address in segment.changes if verb == "takes")
+
+
+def _disturb_moves(segment: Segment, rng: Random, history: list[str]) -> None:
+    """Starts faults while addresses are about to return to their homes, or are doing so."""
+    segment.power_off(name := rng.choice(segment.names))
+    segment.run(15)
+    segment.start(name)
+    segment.run(CALM_S)
+    segment.settings["rebalance"] = True
+    history.append(f"{segment.cluster.now:.2f} rebalancing is enabled after a reboot of {name}")
+    segment.run(SETTLE_S + rng.choice([-1, 0, 0, OFFER_S]) + rng.uniform(0, 0.3))
+    _overlap_faults(segment, rng, history)
+    segment.settings["rebalance"] = False
+    segment.run(CALM_S)
 
 
 def _overlap_faults(segment: Segment, rng: Random, history: list[str]) -> None:

@@ -7,10 +7,11 @@ daemon's loop, and `virtual_host` simulates the kernels.
 
 from __future__ import annotations
 
+import hashlib
 import itertools
 import json
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from ipaddress import ip_address
 from typing import Any
@@ -40,6 +41,13 @@ from weaveipam.routing.services.messages import (
 
 NEIGHBOUR_S = 30.0
 """Seconds for which a host keeps sending to a wrong MAC address."""
+_FIRST, _FIRST_ADDED = ip_address("10.0.0.100"), ip_address("10.0.1.0")
+_ALL_ADDRESSES = parse_pool({"name": "lb", "ranges": ["10.0.0.0/16"], "services": "local"})
+
+
+def home_among(nodes: Iterable[str], address: Address) -> str:
+    """The node to which the hash assigns an address."""
+    return min(nodes, key=lambda name: hashlib.sha256(f"{name} {address}".encode()).digest())
 
 
 @dataclass
@@ -74,8 +82,8 @@ class Segment:
     """
     A network segment whose nodes are letters, which are also their first hardware addresses.
 
-    Each node starts with the endpoint of one Service. With `fast`, the first Service's address is in a pool
-    with `fast_failover`.
+    Each node is the home of one Service, and has its endpoint. With `fast`, the first Service's address
+    is in a pool with `fast_failover`.
     """
 
     def __init__(
@@ -87,8 +95,8 @@ class Segment:
         fast: bool = False,
         mode: Mode = "layer2",
     ) -> None:
-        self.names, self.mode = names, mode
-        self.addresses = {name: ip_address(f"10.0.0.{200 + at}") for at, name in enumerate(names)}
+        self.names, self.mode, self.bgp = names, mode, _Bgp()
+        self.addresses: dict[str, Address] = {name: self._address_for(name, _FIRST) for name in names}
         """The address of the Service that started on each node."""
         self.endpoints = {name: name for name in names}
         """The nodes with an endpoint of each Service."""
@@ -104,8 +112,7 @@ class Segment:
         """Nodes whose packets from Service addresses are dropped, except those from the `allowed` ones."""
         self.allowed: set[Address] = set()
         self._snapshots: dict[str, dict[str, AnnouncedService]] = {}
-        self.cordoned: set[str] = set()
-        self.off: set[str] = set()
+        self.cordoned, self.off = set[str](), set[str]()
         self.deaf: set[str] = set()
         """Nodes that drop all incoming IP packets."""
         self.drops_pings = False
@@ -117,7 +124,10 @@ class Segment:
         """Nodes whose `weaveipam routes` gets no processor time."""
         self.speakers: dict[Address, str] = {}
         """The node on which another load balancer responds for each address."""
-        self.bgp = _Bgp()
+        self.settings: dict[str, Any] = {}
+        """The attributes of a pool with all addresses, if there is one."""
+        self.observers: list[Callable[[], None]] = []
+        """Called after every step."""
         self.packets = dict.fromkeys([*names, ""], 0)
         """The number of node probes that each host has sent or responded to."""
         self.elections = self.publications = 0
@@ -141,7 +151,12 @@ class Segment:
     def _form(self, *, fast: bool) -> None:
         self.cluster.preset = "lan"
         self.cluster.drop = lambda name, send: not self._delivers(name, send.target.host)
-        table = {"name": "lb", "ranges": ["10.0.0.200"], "services": "local", "fast_failover": fast}
+        table = {
+            "name": "lb",
+            "ranges": [str(self.addresses[self.names[0]])],
+            "services": "local",
+            "fast_failover": fast,
+        }
         self.cluster.form(self.names, parse_pool(table))
         self.cluster.run(5)
         for name in self.names:
@@ -149,6 +164,10 @@ class Segment:
             self.hosts[name].start()
         self.run(20 + self.cluster.rng.random())
         self.changes.clear()
+
+    def _address_for(self, home: str, after: Address) -> Address:
+        addresses = (after + offset for offset in itertools.count(1))
+        return next(it for it in addresses if home_among(self.names, it) == home)
 
     def reaches(self, name: str, other: str) -> bool:
         """Whether a node exchanges frames with another one, or with the gateway, which has an empty name."""
@@ -163,6 +182,10 @@ class Segment:
     def entry(self, name: str, service: str) -> Any:
         """What a daemon says about the address of a Service."""
         return next(it for it in self.response(name)["addresses"] if service in it["services"])
+
+    def why(self, name: str, service: str) -> str:
+        """The reason that `describe service` gives on a node for the announcer of a Service."""
+        return self._running[name].election.results.explain(None)[str(self.addresses[service])].why
 
     def response(self, name: str) -> Any:
         """What a daemon responds to `GET /v1/announcements`."""
@@ -193,10 +216,15 @@ class Segment:
         """The values that the daemons export as the number of unannounced addresses."""
         return {len(daemon.election.table.outages() or ()) for daemon in self._running.values()}
 
-    def add_service(self, service: str, nodes: str) -> None:
-        """Creates a Service with endpoints on these nodes."""
-        self.addresses[service] = ip_address("10.0.1.0") + len(self.addresses)
+    def add_service(self, service: str, nodes: str, home: str = "") -> None:
+        """Creates a Service with endpoints on these nodes. By default, the first of them is its home."""
+        last = max(_FIRST_ADDED, next(reversed(self.addresses.values())), key=int)
+        self.addresses[service] = self._address_for(home or nodes[0], last)
         self.endpoints[service] = nodes
+
+    def prefer(self, names: str) -> None:
+        """Makes these nodes the preferred announcers of all addresses."""
+        self.settings["preferred_announcers"] = f"name in ({','.join(names)})" if names else ""
 
     def change(self, service: str, **attributes: Any) -> None:
         """Changes some attributes of an `AnnouncedService`."""
@@ -246,7 +274,13 @@ class Segment:
         """Lets time pass."""
         until = self.cluster.now + seconds
         hosts = [host for name, host in self.hosts.items() if name not in self.stalled]
-        services = dict(self.endpoints), dict(self.changed), self.mode, dict(self.bgp.faults)
+        services = (
+            dict(self.endpoints),
+            dict(self.changed),
+            self.mode,
+            dict(self.bgp.faults),
+            {**self.settings},
+        )
         advance: Callable[..., None] = self.cluster.run
         while (now := self.cluster.now) < until:
             for host in self.hosts.values():
@@ -255,6 +289,8 @@ class Segment:
                 self._serve(name, daemon, services, now)
             for host in hosts:
                 host.run(now)
+            for observe in self.observers:
+                observe()
             due = [until, *(host.wake_at for host in hosts)]
             due += (min(daemon.elect_at, daemon.check_at) for daemon in self._running.values())
             advance(max(0, min(due) - now) + 1e-9, self._has_news)
@@ -351,7 +387,9 @@ class Segment:
         last = self._stopped.get(name) or _Daemon(
             ElectionStateMachine(name, {}, now), ProxyHealth("", None, now)
         )
-        election = ElectionStateMachine(name, last.election.hosts, now, last.election.prerequisites)
+        election = ElectionStateMachine(
+            name, last.election.hosts, now, last.election.prerequisites, last.election.forwarded
+        )
         self._running[name] = _Daemon(election, ProxyHealth(KUBE_PROXY, last.proxy.memory, now))
 
     def _serve(self, name: str, daemon: _Daemon, services: object, now: float) -> None:
@@ -379,6 +417,9 @@ class Segment:
         daemon.proxy.note_services(snapshot, self._snapshots.get(name, {}), now)
         self._snapshots[name] = snapshot
         known, members = daemon.election.results.services, daemon.inputs.members
+        pools = replace(self.cluster.answer(name, GetServicePools()), labels=(("name", name),))
+        if self.settings:
+            pools = replace(pools, pools=(replace(_ALL_ADDRESSES, **self.settings),))
         daemon.inputs = daemon.inputs._replace(
             services={key: service for key, service in snapshot.items() if service != known.get(key)},
             proxies=[daemon.proxy.status],
@@ -386,7 +427,7 @@ class Segment:
             is_cordoned=name in self.cordoned,
             bgp_faults=self.bgp.faults.get(name, ()),
             members=self.cluster.answer(name, GetMembers(members.revision if members else None)),
-            pools=replace(self.cluster.answer(name, GetServicePools()), labels=(("name", name),)),
+            pools=pools,
         )
         outcome = daemon.election.step(daemon.inputs, now)
         daemon.elect_at = outcome.wake_at

@@ -143,7 +143,9 @@ class Announcement(TypedDict):
     other_devices: list[str]
     """More interfaces of that node, if no node has an address or route in a `layer2` address's subnet."""
     previous: str | None
-    """The IP of the previous node, if the address has moved here from a running node."""
+    """The IP of the node to which this node forwards the connections that began elsewhere before a move."""
+    has_returned: NotRequired[bool]
+    """Whether this daemon has seen the address move to the elected node because that is its home."""
     second: str | None
     """Another node that also responds for the address."""
     is_fast: bool

@@ -113,6 +113,8 @@ class Tenures:
         return current._replace(previous=written.node, why=self._why_left(written.node, None, {}))
 
     def _why_left(self, node: str, entry: Announcement | None, faults: Mapping[str, str]) -> str:
+        if entry and entry.get("has_returned"):
+            return "it returned to its home node for balance"
         member = self._members.get(node)
         if member is None or member["state"] != "alive":
             return "its daemon stopped responding"

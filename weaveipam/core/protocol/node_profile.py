@@ -159,9 +159,11 @@ class NodeProfile(NamedTuple):
     """The prerequisites for serving addresses that the node has now (see `fitness`)."""
     draining: frozenset[Address] = frozenset()
     """The layer 2 addresses that the node has given up, while it may still serve connections to them."""
+    drain_ranks: Mapping[str, int] = {}
+    """The published form of `draining`. The node that has given up an address last has the highest rank."""
     can_forward: bool = False
     """Whether the node can keep TCP connections open when an address moves to it or away from it."""
-    offered: Address | None = None
+    offered: str | None = None
     """The address that the node is handing over to its home node."""
     knows_homes: bool = False
     """Whether the daemon elects by homes. COMPAT(0.13.0, running): that release prefers endpoints."""
@@ -187,7 +189,6 @@ def profile_to_document(profile: NodeProfile) -> dict[str, Any]:
         **{key: list(map(str, values[key])) for key in ("gateways", *_PROBED, *_HEARD)},
         "held": sorted(map(str, profile.local.held)),
         "draining": sorted(map(str, profile.draining)),
-        "offered": str(profile.offered),
         "links": list(map(_format_link, profile.links)),
         # COMPAT(0.12.0, running): that release reads a MAC address only if it is wrapped in a list.
         "conflicts": {str(address): [hardware] for address, hardware in profile.conflicts.items()},
@@ -230,7 +231,8 @@ def profile_from_document(document: Any) -> NodeProfile:
             prerequisites=tuple(_require_type(str, name) for name in values["prerequisites"]),
             draining=frozenset(map(_parse_address, values["draining"])),
             can_forward=_require_type(bool, values["can_forward"]),
-            offered=values["offered"] and _parse_address(values["offered"]),
+            offered=values["offered"] and str(_parse_address(values["offered"])),
+            drain_ranks=_parse_terms(values["drain_ranks"]) or {},
             knows_homes=_require_type(bool, values["knows_homes"]),
             probe_results=ProbeResults(
                 silences=_require_type(int, values["silences"]),
@@ -320,6 +322,7 @@ def encode_profile(profile: NodeProfile, bytes_max: int) -> bytes:
     """
     published = profile._replace(
         local=LocalReport(),
+        draining=frozenset(),
         conflicts=dict(islice(profile.conflicts.items(), CONFLICTS_MAX)),
         failures=dict(islice(profile.failures.items(), CONFLICTS_MAX)),
     )
@@ -333,8 +336,8 @@ def encode_profile(profile: NodeProfile, bytes_max: int) -> bytes:
     if published.faults and len(_encode(published)) > bytes_max:
         faults = tuple(fault._replace(addresses=frozenset()) for fault in published.faults)
         published = published._replace(faults=faults)
-    if published.draining and len(_encode(published)) > bytes_max:
-        published = published._replace(draining=frozenset())
+    if published.drain_ranks and len(_encode(published)) > bytes_max:
+        published = published._replace(drain_ranks={})
     if published.terms and len(_encode(published)) > bytes_max:
         published = published._replace(terms=None)
     while len(content := _encode(published)) > bytes_max:

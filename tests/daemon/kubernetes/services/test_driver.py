@@ -118,9 +118,9 @@ async def test_a_daemon_that_starts_takes_no_address_of_another(
     """
     A starting daemon takes no address from another node, even without the list of daemon pods.
 
-    In this test, only `b` has an endpoint.
+    In this test, `b` is the home of the address.
     """
-    service = AnnouncedService("a/b", [Announced("192.0.2.5", "local")], is_local=False, endpoints=["b"])
+    service = AnnouncedService("a/b", [Announced("192.0.2.6", "local")], is_local=False, endpoints=["b"])
     SnapshotWriter(tmp_path / FILE_NAME).write(Snapshot([service], hosts={"b": "192.0.2.2"}))
 
     async with Client(Access("")) as client, asyncio.timeout(PATIENCE_S):
@@ -165,7 +165,10 @@ async def test_the_profile_follows_the_pod(tmp_path: Path) -> None:
             await loop.poll(profile(1), None, 0)
             expected = profile(1)
             await async_wait_until(
-                lambda: gossip.profiles["a"] == encode_profile(expected._replace(faults=()), 999)
+                lambda: (
+                    gossip.profiles["a"]
+                    == encode_profile(expected._replace(faults=(), knows_homes=True), 999)
+                )
             )
 
 

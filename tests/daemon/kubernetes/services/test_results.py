@@ -44,7 +44,7 @@ def host_of(name: str) -> str:
 def plain_profile(name: str, length: int = 24) -> NodeProfile:
     """The profile of a healthy node with one link."""
     link = Link("eth0", (ip_interface(f"{host_of(name)}/{length}"),), f"mac {name}", is_default=True)
-    return NodeProfile((link,), terms={}, faults=(), prerequisites=(API,))
+    return NodeProfile((link,), terms={}, faults=(), prerequisites=(API,), can_forward=True, knows_homes=True)
 
 
 class World:
@@ -152,6 +152,8 @@ def change_holdings(world: World, rng: Random) -> None:
         {"conflicts": {ip_address(address): f"mac {rng.choice([*NAMES, 'printer'])}"}},
         {"failures": {ip_address(address): "broken"}},
         {"conflicts": {}, "failures": {}},
+        {"drain_ranks": {address: rng.randrange(3)}, "draining": frozenset([ip_address(address)])},
+        {"drain_ranks": {}, "draining": frozenset(), "offered": rng.choice([None, *(node.terms or ())])},
     ]
     world.profiles[name] = node._replace(**rng.choice(changes))
 
@@ -187,7 +189,7 @@ def change_node(world: World, rng: Random) -> None:
         {"faults": (fault._replace(kind=NOT_ADVERTISING, device="", mode="bgp"),)},
         *[{"faults": (fault,), "local": LocalReport(evidence=(fault,))}] * 8,
         *({flag: True} for flag in ("is_excluded", "is_cordoned", "needs_endpoints")),
-        *({flag: False} for flag in ("is_running", "is_ready")),
+        *({flag: False} for flag in ("is_running", "is_ready", "knows_homes", "can_forward")),
         {"local": LocalReport(is_deaf=True, has_lost_gateway=rng.random() < 0.5)},
         {"local": LocalReport(isolated=("eth0",))},
     ]
@@ -227,7 +229,7 @@ def change_member(world: World, rng: Random) -> None:
 def change_daemon(world: World, rng: Random) -> None:
     """Changes one of the other inputs, or lets time pass."""
     options: list[dict[str, Any]] = [{}, {"fast_failover": True}, {"announcer_interfaces": ["eth1"]}]
-    settings = rng.choice(options)
+    settings = rng.choice([*options, {"preferred_announcers": "dmz"}, {"rebalance": False}])
     pool = parse_pool({"name": "p", "ranges": ["10.0.0.200-10.0.0.201"], "services": "local", **settings})
     changes: list[dict[str, Any]] = [
         {"pools": ServicePools((pool,), rng.choice([(), (), (("dmz", ""),), ((EXCLUDED, ""),)]))},
@@ -244,7 +246,7 @@ def change_daemon(world: World, rng: Random) -> None:
         {"node_addresses": rng.sample(ADDRESSES, rng.randrange(2))},
     ]
     world.inputs = world.inputs._replace(**rng.choice(changes))
-    world.now += rng.choice([0, 4, 61])
+    world.now += rng.choice([0, 4, 61, 181])
 
 
 def random_changes(world: World, seed: int, count: int) -> Iterator[int]:

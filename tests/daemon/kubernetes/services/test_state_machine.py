@@ -11,7 +11,7 @@ from ring.ring import Peer
 from support.failover import Segment
 from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.core.protocol.node_profile import CONFLICTS_MAX, NodeProfile, decode_profile, encode_profile
-from weaveipam.core.protocol.requests.status import GetMembers, MemberList, MemberView, ServicePools
+from weaveipam.core.protocol.requests.status import MemberList, MemberView, ServicePools
 from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.daemon.kubernetes.services.members import ABANDON_S, SUSPECT_S, Members
 from weaveipam.daemon.kubernetes.services.state_machine import ElectionStateMachine, Inputs
@@ -108,14 +108,14 @@ def test_an_idle_node_does_little(names: str) -> None:
 def test_a_power_cut(names: str, *, has_gateway: bool) -> None:
     """After a power failure, only the fast-failover address moves quickly, although the node held two."""
     segment = Segment(names, has_gateway=has_gateway, fast=True)
-    segment.drain("b", "a")
+    segment.add_service("slow", "a")
     segment.run(10)
 
     segment.power_off("a")
 
     fast_s = seconds_until(segment, lambda: segment.holders("a"))
     assert fast_s < 1.2
-    assert 2.6 < fast_s + seconds_until(segment, lambda: segment.holders("b")) < 3.3
+    assert 2.6 < fast_s + seconds_until(segment, lambda: segment.holders("slow")) < 3.3
 
 
 @pytest.mark.slow
@@ -283,21 +283,6 @@ def test_the_side_of_the_clients_wins_a_partition(names: str, seconds: float, *,
 
     assert names[2:] == "".join(map(segment.holders, names[2:]))
     segment.assert_calm()
-
-
-def test_forwarding_lasts_until_the_previous_daemon_is_dead() -> None:
-    """A suspicion does not end the forwarding of a drained node's connections."""
-    segment = Segment("abc")
-    segment.drain("a", "b")
-    segment.run(5)
-    segment.stop("a")
-
-    while all(it.state is not MemberState.DEAD for it in segment.cluster.answer("b", GetMembers()).members):
-        assert segment.entry("b", "a")["previous"] == "10.0.0.1"
-        segment.run(0.2)
-    segment.run(1)
-
-    assert segment.entry("b", "a")["previous"] is None
 
 
 def test_draining_nodes_whose_endpoints_are_elsewhere() -> None:

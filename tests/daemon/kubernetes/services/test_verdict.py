@@ -46,6 +46,7 @@ def takers(segment: Segment) -> str:
 def test_one_unfit_node(kind: Kind) -> None:
     """The node is named, loses only broken addresses, takes no new one, and gets none back."""
     segment = healthy("ab")
+    segment.settings["rebalance"] = False
     fault = begin(segment, kind, "a")
     segment.run(VERDICT_S)
     segment.add_service("new", "a")

@@ -145,27 +145,3 @@ def test_a_node_that_stays_unready_gives_way() -> None:
 def test_a_short_silence_is_a_disturbance() -> None:
     """A short silence counts as a disturbance, so a node announces again although it never learned of it."""
     assert election("a").reachability != election("a", b=host(2, silences=1)).reachability
-
-
-@pytest.mark.parametrize(
-    ("address", "live", "previous"),
-    [(ADDRESS, "ab", "10.0.0.1"), ("fd00::99", "ab", "fd00::1"), (ADDRESS, "b", None)],
-)
-def test_connections_go_on_to_a_running_node(address: str, live: str, previous: str | None) -> None:
-    """Existing connections are forwarded to a running previous holder, at its address of the same family."""
-    made = election("b", live)
-
-    assert previous == made.with_previous(elect_all(made, [web("b", address)])[0], "a").previous
-
-
-@pytest.mark.parametrize("process", ["daemon", "routes"])
-@pytest.mark.parametrize(("silent", "previous"), [((), "10.0.0.1"), ((ip_address("10.0.0.1"),), None)])
-def test_forwarding_outlasts_a_stall(process: str, silent: object, previous: str | None) -> None:
-    """The previous node's kernel serves the connections without weaveipam, as long as its link responds."""
-    profiles = {"a": host(1, is_running=process != "routes"), "b": host(2, silent)}
-    stalled = {"a"} if process == "daemon" else set()
-    made = NodeElection(
-        "b", ClusterView({}, profiles.keys() - stalled, profiles, stalled=stalled), PoolRules()
-    )
-
-    assert previous == made.with_previous(elect_all(made, [web("b")])[0], "a").previous

@@ -15,7 +15,7 @@ segment, whereas a `remote` (BGP) address has no such requirement. An operator c
 from __future__ import annotations
 
 import re
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
 from ipaddress import ip_network
 from typing import NamedTuple
 from zlib import crc32
@@ -26,8 +26,9 @@ from weaveipam.core.protocol.node_profile import Address, Link, Network, NodePro
 from weaveipam.core.protocol.values import Pool
 from weaveipam.core.state.home_ranges import selects_node
 from weaveipam.daemon.kubernetes.services.layout import Layout
+from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.presence import ClusterView, Presence, has_any
-from weaveipam.daemon.kubernetes.services.ranking import Verdicts
+from weaveipam.daemon.kubernetes.services.ranking import Preferences, Verdicts
 from weaveipam.kube.service_status import Announcers
 
 OTHER_DEVICES_MAX = 16
@@ -46,6 +47,9 @@ class Rule(NamedTuple):
     entries: tuple[Announcers, ...] = (Announcers(),)
     is_fast: bool = False
     """Whether the address's pool has the setting `fast_failover`."""
+    preferred: str = ""
+    """The pool's `preferred_announcers`."""
+    rebalances: bool = True
     mode: str = ""
     version: int = 0
 
@@ -69,6 +73,11 @@ class Rule(NamedTuple):
         """Returns the first entry that selects the node, or None if no entry does."""
         matches = (entry for entry in self.entries if _is_selected(node, entry.selector))
         return next(matches, None)
+
+
+def _rule_of(pool: Pool) -> Rule:
+    entry = Announcers(pool.announcer_selector or pool.node_selector, pool.announcer_interfaces)
+    return Rule((entry,), pool.fast_failover, pool.preferred_announcers, pool.rebalance)
 
 
 def _is_selected(node: NodeProfile, selector: str) -> bool:
@@ -104,18 +113,11 @@ class PoolRules:
     """
 
     def __init__(self, pools: Iterable[Pool] = (), others: Iterable[Announcers] = ()) -> None:
-        entries = (
-            (pool, Announcers(pool.announcer_selector or pool.node_selector, pool.announcer_interfaces))
-            for pool in pools
-        )
-        self._ranges = [
-            (part, entry, pool.fast_failover)
-            for pool, entry in entries
-            if any(entry) or pool.fast_failover
-            for part in pool.ranges
-        ]
-        all_entries = (*others, *(entry for _, entry, _ in self._ranges))
-        self._selectors = {entry.selector for entry in all_entries if entry.selector}
+        rules = ((pool, _rule_of(pool)) for pool in pools)
+        self._ranges = [(part, rule) for pool, rule in rules if rule != Rule() for part in pool.ranges]
+        all_entries = (*others, *(rule.entries[0] for _, rule in self._ranges))
+        selectors = (*(it.selector for it in all_entries), *(rule.preferred for _, rule in self._ranges))
+        self._selectors = set(filter(None, selectors))
         self._interfaces = {pattern for entry in all_entries for pattern in entry.interfaces}
 
     def has_ranges_of(self, other: PoolRules) -> bool:
@@ -129,11 +131,10 @@ class PoolRules:
         The announcers of the address's pool take precedence over `others`. If neither restricts the
         announcers, the rule allows all nodes.
         """
-        number, rule = int(address), Rule(others) if others else Rule()
-        for part, entry, is_fast in self._ranges:
-            if part.family == address.version and part.range.start <= number < part.range.stop:
-                return Rule((entry,) if any(entry) else rule.entries, is_fast)
-        return rule
+        number = int(address)
+        matches = (it for part, it in self._ranges if part.family == address.version and number in part.range)
+        rule = next(matches, Rule())
+        return rule._replace(entries=others) if others and not any(rule.entries[0]) else rule
 
     def apply_to_profile(self, node: NodeProfile, labels: Mapping[str, str]) -> NodeProfile:
         """
@@ -188,11 +189,22 @@ class Segment(NamedTuple):
     A node that publishes no terms (see `terms`) ignores the holder and follows only the hash. If there is
     such a node, the others must do the same, or two nodes would announce the address.
     """
-    cordoned: frozenset[str]
-    """The subset of `nodes` that the election avoids, because they may be shut down soon."""
+    preferences: Preferences
     verdicts: Verdicts
     is_assumed: bool = False
     """Whether no node's address or route shows where the segment is, so that `devices` are the uplinks."""
+
+    def ranks(
+        self,
+        address: str,
+        services: Sequence[AnnouncedService],
+        incumbents: Iterable[str],
+        failed: Collection[str],
+    ) -> Iterator[frozenset[str]]:
+        """Returns the sets of candidates for `elect_node`, without those that `failed` to add the address."""
+        by_fitness = self.verdicts.ranks(address, services, incumbents)
+        ranks = (*by_fitness, self.steady, self.responsive, self.nodes)
+        return (nodes.difference(failed) if failed else nodes for nodes in ranks)
 
 
 class Candidates:
@@ -272,7 +284,9 @@ class Candidates:
                 rule.is_layer2 and before.is_assumed != after.is_assumed
             ):
                 return None
-            names |= (before.steady ^ after.steady) | (before.cordoned ^ after.cordoned)
+            names |= (before.steady ^ after.steady) | (
+                before.preferences.cordoned ^ after.preferences.cordoned
+            )
             names.update(name for name, _ in before.devices.items() ^ after.devices.items())
             names.update(name for name, _ in before.verdicts.faults.items() ^ after.verdicts.faults.items())
         return names
@@ -348,10 +362,23 @@ class Candidates:
         steady = frozenset(name for name in responsive if nodes[name].is_ready and links[name].state == "up")
         why_none = next((why for nodes_left, why in conditions if not nodes_left), "")
         supports_incumbents = all(nodes[name].terms is not None for name in up)
-        cordoned = frozenset(name for name in up if nodes[name].is_cordoned)
+        preferred = rule.preferred if self._presence.elects_homes else ""
+        preferences = Preferences(
+            frozenset(name for name in up if nodes[name].is_cordoned),
+            frozenset(name for name in up if not _is_selected(nodes[name], preferred)),
+            needs_endpoint=not self._presence.elects_homes,
+        )
         verdicts = Verdicts(self._faults_on(rule, links), steady, responsive, nodes)
         return Segment(
-            up, frozenset(up), responsive, steady, allowed, why_none, supports_incumbents, cordoned, verdicts
+            up,
+            frozenset(up),
+            responsive,
+            steady,
+            allowed,
+            why_none,
+            supports_incumbents,
+            preferences,
+            verdicts,
         )
 
     def _faults_on(self, rule: Rule, links: Mapping[str, Link]) -> dict[str, tuple[Fault, ...]]:

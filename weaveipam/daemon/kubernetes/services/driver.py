@@ -114,7 +114,9 @@ class ElectionDriver:
         self._services = ServiceCache(client, self._due.set, known=self._stored or ())
         stored = stored or Snapshot(())
         prerequisites = read_prerequisites(self._prerequisites_file)
-        self._state = ElectionStateMachine(name, stored.hosts, time.monotonic(), prerequisites)
+        self._state = ElectionStateMachine(
+            name, stored.hosts, time.monotonic(), prerequisites, stored.forwarded
+        )
         self._report: tuple[NodeProfile | None, float] = None, -math.inf
         """The latest report from `weaveipam routes`, and when it arrived."""
         self._inputs = Inputs(None, None, servers=stored.servers, calico=stored.calico)
@@ -304,7 +306,9 @@ class ElectionDriver:
         if inputs.services is not None:
             self._stored = dict(state.results.services)
         self._services.repeat_changes(self._stored or ())
-        self._state = ElectionStateMachine(self._name, state.hosts, time.monotonic(), state.prerequisites)
+        self._state = ElectionStateMachine(
+            self._name, state.hosts, time.monotonic(), state.prerequisites, state.forwarded
+        )
         self._inputs = Inputs(None, None, servers=inputs.servers, calico=inputs.calico)
         self._outcome = Outcome(None, math.inf, advertising=self._outcome.advertising)
         self._addresses = {}
@@ -328,7 +332,9 @@ class ElectionDriver:
             async with self._stepped:
                 self._needs_store.clear()
                 services, inputs = [*self._state.results.services.values()], self._inputs
-                snapshot = Snapshot(services, inputs.servers, self._state.hosts, inputs.calico)
+                snapshot = Snapshot(
+                    services, inputs.servers, self._state.hosts, inputs.calico, self._state.forwarded
+                )
                 prerequisites = self._state.prerequisites
             if inputs.services is not None:
                 await self._proxy.store()
@@ -341,7 +347,7 @@ class ElectionDriver:
     async def _run_election(self) -> float:
         """Runs one step of the election and publishes its outcome. Returns when the next step is due."""
         state, last = self._state, self._inputs
-        inputs, hosts, prerequisites = await self._read_inputs(), state.hosts, state.prerequisites
+        inputs, hosts, stored = await self._read_inputs(), state.hosts, (state.prerequisites, state.forwarded)
         async with self._stepped:
             outcome = await self._step(inputs)
             self._failure.succeed(state.table)
@@ -355,7 +361,7 @@ class ElectionDriver:
         has_changed = inputs.services or (inputs.servers, inputs.calico) != (last.servers, last.calico)
         if inputs.services is not None and (has_changed or hosts is not state.hosts):
             self._needs_store.set()
-        if prerequisites != state.prerequisites:
+        if stored != (state.prerequisites, state.forwarded):
             self._needs_store.set()
         return outcome.wake_at
 

@@ -6,8 +6,8 @@ One node announces a *local* address, whose mode is `layer2` or `local`, whereas
 The election exchanges no messages. Every daemon computes it on its own, and daemons with the same input
 choose the same node. This module performs no I/O.
 
-Moving a local address resets its connections, so the node that has the address keeps it for as long as it is
-eligible. Otherwise, rendezvous hashing chooses a node, preferably one with a ready endpoint (see `ranking`).
+The node that has a local address keeps it for as long as it is eligible, or until it offers the address to
+its home (see `homes`). Otherwise, rendezvous hashing chooses a node (see `ranking`).
 
 - A *profile* is what a node's daemon publishes through gossip: the node's interfaces (*links*), its probe
   results and the addresses that it holds.
@@ -43,6 +43,8 @@ from weaveipam.daemon.kubernetes.services.candidates import (
     Rule,
     Segment,
 )
+from weaveipam.daemon.kubernetes.services.forwarding import Chains
+from weaveipam.daemon.kubernetes.services.homes import Home, Homes
 from weaveipam.daemon.kubernetes.services.layout import Layout, layouts_of
 from weaveipam.daemon.kubernetes.services.model import (
     AnnouncedService,
@@ -63,6 +65,7 @@ SUBNETS_MAX = 64
 """The most subnets whose reserved addresses are reported, because each node may have a subnet of its own."""
 UNFIT_MAX = 20
 """The most faults that are listed, because all nodes may have the same one."""
+_NO_PROFILE = NodeProfile()
 _NO_FIT_NODE = "{} {}, but no healthy node is eligible"
 _UNATTENDED = "the daemon is down on {}, where FRR-K8s keeps the last routes"
 _REMOVE_ADVICE = "Remove it from the pool, and give the Service another address"
@@ -100,7 +103,7 @@ class NodeElection:
         self.presence = Presence(me, cluster)
         self._layouts = layouts or layouts_of(profiles, {})
         self._candidates = Candidates(cluster, self.presence, self._layouts)
-        self._unknown = UnknownNodes(me, cluster)
+        self._unknown = UnknownNodes(me, cluster, elects_homes=self.presence.elects_homes)
         self._owners = _owners(me, cluster, self._layouts)
         texts = dict.fromkeys(text for layout in self._layouts.values() for text in layout.gateways)
         gateways = [*cluster.gateways, *map(parse_address, texts)]
@@ -117,11 +120,19 @@ class NodeElection:
         """Why nodes have failed to add an address, by address and then node name."""
         self._terms: dict[str, dict[str, int]] = {}
         """The term of each node that holds an address, by address and then node name."""
+        self._drain_ranks: dict[str, dict[str, int]] = {}
+        self._offers: dict[str, dict[str, bool]] = {}
         for name, node in profiles.items():
-            for text, term in (node.terms or {}).items():
-                self._terms.setdefault(text, {})[name] = term
-            for address, why in node.failures.items():
-                self._failures.setdefault(address, {})[name] = why
+            self._index(name, _NO_PROFILE, node)
+        self.chains = Chains(me, self.presence, profiles, self._terms, self._drain_ranks)
+        self._homes = Homes(self._candidates, self.chains, profiles)
+
+    def _index(self, name: str, before: NodeProfile, after: NodeProfile) -> None:
+        """Replaces a node's facts about single addresses."""
+        _update_index(self._terms, name, before.terms or {}, after.terms or {})
+        _update_index(self._failures, name, before.failures, after.failures)
+        _update_index(self._drain_ranks, name, before.drain_ranks, after.drain_ranks)
+        _update_index(self._offers, name, _offers_of(before), _offers_of(after))
 
     def copy_view(self) -> ClusterView:
         """Returns the current view, which later calls of `update_holdings` do not change."""
@@ -141,15 +152,15 @@ class NodeElection:
         self._profiles[name] = profile
         if name == self._me:
             self.presence.own = profile
-        _update_index(self._terms, name, before.terms or {}, profile.terms or {})
-        _update_index(self._failures, name, before.failures, profile.failures)
+        self._index(name, before, profile)
         return _changed_holdings(before, profile)
 
     def changes_since(self, earlier: NodeElection) -> ViewChanges | None:
         """Returns how this view differs from an earlier one, or None if that may affect every choice."""
         if self._unknown.nodes or earlier._unknown.nodes or not self._rules.has_ranges_of(earlier._rules):
             return None
-        if self.presence.is_stale != earlier.presence.is_stale:
+        now, then = self.presence, earlier.presence
+        if (now.is_stale, now.elects_homes) != (then.is_stale, then.elects_homes):
             return None
         nodes = self._candidates.changed_nodes(earlier._candidates)
         if nodes is None or not self._unknown.has_subnets_of(earlier._unknown):
@@ -159,6 +170,7 @@ class NodeElection:
         if not self.presence.has_own_state_of(earlier.presence):
             nodes.add(self._me)
         addresses = {*self._owners} ^ {*earlier._owners}
+        addresses |= _changed_keys(self._cluster.hops, earlier._cluster.hops)
         addresses.update(map(str, {*self._roles} ^ {*earlier._roles}))
         for name in self._profiles.keys() | earlier._profiles.keys():
             before, after = earlier._profiles.get(name), self._profiles.get(name)
@@ -177,13 +189,15 @@ class NodeElection:
         """
         Returns the only nodes whose changes can alter a choice, or None if any node's can.
 
-        An ordinary local address is with a steady node that can serve it as an incumbent, or else has an
-        endpoint while all nodes are fit. Only another holder, or another node with an endpoint, can then take
-        it. A remote address is served while one fit candidate remains.
+        An ordinary local address is with a steady node that can serve it as an incumbent, or else must be
+        with an endpoint while all nodes are fit. Only another holder, or another node with an endpoint, can
+        then take it. A remote address is served while one fit candidate remains.
         """
         address = parse_address(choice.address)
         if choice.address in self._owners or address in self._roles:
             return None
+        if len(self._involved_in(choice)) > 1:
+            return None  # the forwarding depends on the probes of all watchers
         endpoints = [node for service in services for node in service.endpoints]
         if not endpoints and (choice.mode != "remote" or any(service.is_local for service in services)):
             return ()
@@ -201,9 +215,10 @@ class NodeElection:
         if node not in segment.steady or address in self._profiles[node].conflicts:
             return None
         holders = self._terms.get(choice.address, {})
-        if node in self._incumbents(holders, segment, services):
+        if node in self._incumbents(choice.address, holders, segment, services):
             return None if segment.verdicts.breaking(node, choice.address, services) else tuple(holders)
-        return (*holders, *endpoints) if node in endpoints and not segment.verdicts.faults else None
+        is_with_endpoint = required_nodes(services) is not None and not segment.verdicts.faults
+        return (*holders, *endpoints) if is_with_endpoint else None
 
     def terms_of(self, address: str) -> Mapping[str, int]:
         """Returns the term of each node that holds an address, including dead nodes."""
@@ -277,24 +292,32 @@ class NodeElection:
         filters = (it for it in self.presence.faults.get(choice.chosen, ()) if it.kind == ADDRESS_FILTERED)
         return any(fault.breaks(choice.address, has_endpoint=True) for fault in filters)
 
-    def with_previous(self, choice: NodeChoice, node: str | None) -> NodeChoice:
-        """
-        Adds the address of the previous announcer, `node`, to a choice that moves the Service address here.
-
-        The choice is returned unchanged unless `node` is still reachable on the same network.
-        """
-        if not choice.here or node is None or node not in self._profiles:
+    def with_forwarding(self, choice: NodeChoice, services: Sequence[AnnouncedService]) -> NodeChoice:
+        """Adds the IP to which this node forwards the connections that began on another node."""
+        if stored := self._cluster.hops.get(choice.address):
+            return choice._replace(previous=stored)
+        nodes = self._involved_in(choice)
+        if choice.mode in ROUTED_MODES or self._me not in nodes or len(nodes) == 1:
             return choice
-        version, links = parse_address(choice.address).version, self._profiles[self._me].links
-        networks = [net for link in links if link.name == choice.device for net in link.networks]
-        addresses = (
-            str(own.ip)
-            for link in self._profiles[node].links
-            if link.state != "down" and link.hardware and node not in self.presence.unreachable
-            for own in link.addresses
-            if own.version == version and own.network in networks
-        )
-        return choice._replace(previous=next(addresses, None))
+        segment = self._candidates.local(self._rule_of(choice, services), parse_address(choice.address))
+        return choice._replace(previous=self.chains.next_hop(choice.address, choice.node, segment.devices))
+
+    def _involved_in(self, choice: NodeChoice) -> set[str]:
+        """Returns the nodes that are elected for an address, hold it or drain it."""
+        draining = self._drain_ranks.get(choice.address, ())
+        return {*filter(None, [choice.chosen]), *self.terms_of(choice.address), *draining}
+
+    def is_offered(self, address: str) -> bool:
+        """Returns whether a node is handing an address over to its home."""
+        return self.presence.elects_homes and address in self._offers
+
+    def home_of(self, choice: NodeChoice, services: Sequence[AnnouncedService], holder: str) -> Home | None:
+        """Returns the home of an address that `holder` announces, or None if that is unknown."""
+        is_known = self.presence.elects_homes and not (self.presence.is_stale or self._unknown.nodes)
+        if not is_known or choice.mode in ROUTED_MODES or not any(it.endpoints for it in services):
+            return None
+        failed = self._failures.get(parse_address(choice.address), {})
+        return self._homes.find(choice.address, services, self._rule_of(choice, services), holder, failed)
 
     @cached_property
     def reachability(self) -> str:
@@ -387,7 +410,11 @@ class NodeElection:
         segment, required = self._candidates.local(rule, address), required_nodes(services)
         others = segment.responsive.difference((choice.node,), self._failures.get(address, ()))
         others = others if required is None else others & required
+        home = None
+        if choice.node and choice.node == choice.chosen and not (choice.reason or choice.second):
+            home = self.home_of(choice, services, choice.node)
         return served._replace(
+            why=home.explain(choice.node) if home and choice.node else choice.why,
             nodes=[*filter(None, (choice.node,))],
             standby=segment.verdicts.without_broken(others, choice.address, services),
             device=(choice.node == choice.chosen and choice.device) or "",
@@ -426,8 +453,9 @@ class NodeElection:
         """Completes the choice for a local address by electing one node."""
         address = parse_address(choice.address)
         segment = self._candidates.local(rule, address)
-        failures = self._failures.get(address, {})
-        node = self._elect_on(segment, choice.address, services, failures)
+        incumbents = self._incumbents(choice.address, self.terms_of(choice.address), segment, services)
+        ranks = segment.ranks(choice.address, services, incumbents, self._failures.get(address, ()))
+        node = elect_node(choice.address, services, ranks, incumbents, segment.preferences)
         if node is None:
             why = segment.why_none or self._explain_no_node(address, services)
             return choice._replace(why=why, reason="NoNode")
@@ -462,30 +490,22 @@ class NodeElection:
         has_term = not self._terms.get(address, {}).keys().isdisjoint((holder, elected))
         return segment.supports_incumbents and holder in segment.responsive and not has_term
 
-    def _elect_on(
-        self, segment: Segment, address: str, services: Sequence[AnnouncedService], failed: Collection[str]
-    ) -> str | None:
-        """Returns the best node of a segment for an address, apart from the `failed` ones, or None."""
-        incumbents = self._incumbents(self._terms.get(address, {}), segment, services)
-        by_fitness = segment.verdicts.ranks(address, services, incumbents)
-        ranks = (*by_fitness, segment.steady, segment.responsive, segment.nodes)
-        eligible = (nodes.difference(failed) if failed else nodes for nodes in ranks)
-        return elect_node(address, services, eligible, incumbents, segment.cordoned)
-
     def _incumbents(
-        self, terms: Mapping[str, int], segment: Segment, services: Sequence[AnnouncedService]
+        self, address: str, terms: Mapping[str, int], segment: Segment, services: Sequence[AnnouncedService]
     ) -> dict[str, int]:
         """
         Returns the holders that may keep an address, with their terms.
 
-        A cordoned node without an endpoint is omitted, so that a drained node hands over the address before
-        it is shut down.
+        A node that offers the address is omitted. So is a cordoned node without an endpoint, so that a
+        drained node hands over the address before it is shut down.
         """
         if not segment.supports_incumbents:
             return {}
+        offering = self._offers[address] if self.is_offered(address) else ()
         return {
             name: term
             for name, term in terms.items()
+            if name not in offering
             if not self._profiles[name].is_cordoned or any(name in service.endpoints for service in services)
         }
 
@@ -508,9 +528,9 @@ class NodeElection:
             or not (is_profile_late or holder in self.presence.absent)
         ):
             return False
-        incumbents = self._incumbents({holder: YIELDING, **terms}, segment, services)
+        incumbents = self._incumbents(address, {holder: YIELDING, **terms}, segment, services)
         both = frozenset({holder, node})
-        return holder == elect_node(address, services, [both], incumbents, segment.cordoned)
+        return holder == elect_node(address, services, [both], incumbents, segment.preferences)
 
     def _apply_probes(
         self, choice: NodeChoice, node: str, segment: Segment, services: Sequence[AnnouncedService]
@@ -639,6 +659,9 @@ def _without_holdings(node: NodeProfile) -> NodeProfile:
         terms=None if node.terms is None else {},
         conflicts={},
         failures={},
+        draining=frozenset(),
+        drain_ranks={},
+        offered=None,
         local=node.local._replace(held=frozenset()),
         is_holding=node.is_holding and not node.is_ready,  # it matters only while the pod is replaced
     )
@@ -650,9 +673,15 @@ def _changed_holdings(before: NodeProfile, after: NodeProfile) -> set[str]:
         *_changed_keys(before.terms or {}, after.terms or {}),
         *_changed_keys(before.conflicts, after.conflicts),
         *_changed_keys(before.failures, after.failures),
+        *_changed_keys(before.drain_ranks, after.drain_ranks),
+        *_changed_keys(_offers_of(before), _offers_of(after)),
         *(before.local.held ^ after.local.held),
     )
     return set(map(str, addresses))
+
+
+def _offers_of(node: NodeProfile) -> dict[str, bool]:
+    return {node.offered: True} if node.offered else {}
 
 
 def _changed_keys(before: Mapping[K, object], after: Mapping[K, object]) -> set[K]:

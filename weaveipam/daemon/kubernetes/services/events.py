@@ -50,8 +50,8 @@ class AnnouncingEvents:
         """The addresses that the host held before this daemon started, until their Services are known."""
         self._announced: dict[str, tuple[str, set[str]]] = {}
         """The announcing node and the Services of each address that this node holds, or has given up."""
-        self._queue: dict[tuple[str, str], None] = {}
-        """The address and the Service of each event to write, oldest first."""
+        self._queue: dict[tuple[str, str], bool] = {}
+        """The address and the Service of each event to write, oldest first, with `has_returned`."""
         self._is_queued = asyncio.Event()
 
     def update(self, results: ElectionResults, held: frozenset[Address], changed: Iterable[str]) -> None:
@@ -76,7 +76,7 @@ class AnnouncingEvents:
             if node == self._node:
                 return
         for service in sorted(services - known if node == previous_node else services):
-            self._queue[address, service] = None
+            self._queue[address, service] = not known and results.has_returned(address)
             self._is_queued.set()
 
     def _note_released(self, address: str, results: ElectionResults) -> None:
@@ -98,19 +98,22 @@ class AnnouncingEvents:
         """Writes the oldest event that is still true, and drops the outdated ones before it."""
         while self._queue:
             address, service = next(iter(self._queue))
-            del self._queue[address, service]
+            has_returned = self._queue.pop((address, service))
             metadata = self._metadata_of(service)
             node, services = self._announced.get(address, (self._node, set()))
             if metadata is not None and service in services:
-                await self._write(address, node, service, metadata)
+                await self._write(address, node, service, metadata, has_returned=has_returned)
                 return
 
-    async def _write(self, address: str, node: str, service: str, metadata: Object) -> None:
-        event = Event(REASON, f"node {node} announces {address}", is_warning=False)
+    async def _write(
+        self, address: str, node: str, service: str, metadata: Object, *, has_returned: bool
+    ) -> None:
+        reason = ", which has returned to its home node for balance" if has_returned else ""
+        event = Event(REASON, f"node {node} announces {address}{reason}", is_warning=False)
         try:
             await write_event(self._client, SERVICES, metadata, event, component="weaveipam", host=self._node)
         except ApiUnreachableError:
-            self._queue[address, service] = None
+            self._queue[address, service] = has_returned
             await asyncio.sleep(RETRY_S)
         except (ApiError, ConfigError):
             pass  # the event is only informative, and `weaveipam announcements` shows the same

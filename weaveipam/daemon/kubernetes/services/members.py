@@ -101,6 +101,10 @@ class Members:
         if before and profile and (before.links, before.gateways) == (profile.links, profile.gateways):
             # Keep the same objects, which `layouts_of` compares much faster than equal ones.
             profile = profile._replace(links=before.links, gateways=before.gateways)
+        if before and profile and not profile.knows_homes:
+            # COMPAT(0.13.0, running): that release does not say whether it still has connections.
+            dropped = {*before.drain_ranks, *(before.terms or ())}.difference(profile.terms or ())
+            profile = profile._replace(drain_ranks=dict.fromkeys(dropped, 0))
         self.contents[name], self.profiles[name] = content, profile
 
     def _apply_timeouts(self, now: float) -> None:

@@ -92,6 +92,7 @@ class NodeChoice(NamedTuple):
     rechecks: bool = False
     other_devices: Sequence[str] = ()
     is_unknown: bool = False
+    has_returned: bool = False
 
     def document(self) -> responses.Announcement:
         """Returns the choice in the format of the HTTP API."""
@@ -116,4 +117,5 @@ class NodeChoice(NamedTuple):
             "rechecks": self.rechecks,
             "other_devices": list(self.other_devices),
             "is_unknown": self.is_unknown,
+            "has_returned": self.has_returned,
         }

@@ -55,6 +55,8 @@ class ClusterView(NamedTuple):
     """
     stalled: Collection[str] = ()
     """The members that have been suspected for too long to be `live`, but are not dead."""
+    hops: Mapping[str, str] = {}
+    """By Service address, the IP to which this node forwarded before a restart, until its profile arrives."""
 
 
 class Presence:
@@ -105,6 +107,8 @@ class Presence:
             name for name in self.absent if name in dead or _has_link(profiles[name], self.quiet)
         )
         """The subset of `absent` that may have lost power. On the others, only weaveipam is unresponsive."""
+        self.elects_homes = all(node.knows_homes for node in profiles.values())
+        """Whether all daemons elect by homes. Two rules in one cluster could leave an address unannounced."""
         self._is_deaf = bool(lost) and self.own.local.is_deaf
         self.has_lost_majority = 2 * len(lost) > len(profiles)
         """Whether more than half of the nodes are not alive, as on the minority side of a partition."""
@@ -116,6 +120,17 @@ class Presence:
     def gateways_of(self, name: str) -> Collection[Address]:
         """Returns the gateways of a node."""
         return self._profiles.get(name, NodeProfile()).gateways
+
+    def is_reachable(self, name: str) -> bool:
+        """Returns whether nothing suggests that a node has lost power."""
+        return name not in self.unreachable and (name in self.live or name in self.absent)
+
+    def is_down(self, name: str) -> bool:
+        """Returns whether a node's kernel has stopped serving, as opposed to only its daemon."""
+        node = self._profiles[name]
+        if _has_link(node, self.silent):
+            return True
+        return name not in self.live and (name not in self.absent or _has_link(node, self.own.local.unheard))
 
     def has_own_state_of(self, other: Presence) -> bool:
         """Returns whether this node is as isolated as in another view."""

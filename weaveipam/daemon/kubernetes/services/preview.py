@@ -94,7 +94,9 @@ async def preview(
         candidates = [it._replace(service=service) for it, service in zip(candidates, services, strict=True)]
     labels = {}
     has_announcers = any(it.service.announcers for it in candidates)
-    if has_announcers or any(pool.announcer_selector or pool.node_selector for pool in pools):
+    if has_announcers or any(
+        it.announcer_selector or it.node_selector or it.preferred_announcers for it in pools
+    ):
         labels = {it["name"]: it["labels"] for it in (await client.listing(NODES, keep=_reduce_node)).items}
     takeover = Takeover(pools, speakers, candidates, classes, labels)
     rows = await asyncio.to_thread(predict, takeover, await read_view())

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
 
 from weaveipam.core.protocol.fitness import Fault
 from weaveipam.core.protocol.node_profile import NodeProfile
@@ -10,6 +11,17 @@ from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.rendezvous import Rendezvous, without
 
 _choose_by_hash = Rendezvous().first
+
+
+class Preferences(NamedTuple):
+    """How the election chooses among equally fit nodes. All addresses must share the sets."""
+
+    cordoned: frozenset[str] = frozenset()
+    """The nodes that may be shut down soon."""
+    fallbacks: frozenset[str] = frozenset()
+    """The nodes that do not match the pool's `preferred_announcers`."""
+    needs_endpoint: bool = False
+    """COMPAT(0.13.0, running): whether nodes with an endpoint come first, as they do in that release."""
 
 
 class Verdicts:
@@ -89,36 +101,36 @@ def elect_node(
     services: Sequence[AnnouncedService],
     ranks: Iterable[frozenset[str]],
     incumbents: Mapping[str, int],
-    cordoned: frozenset[str] = frozenset(),
+    preferences: Preferences,
+    choose: Callable[[str, frozenset[str]], str] = _choose_by_hash,
 ) -> str | None:
     """
     Elects the node for a local address, or returns None if no node is eligible.
 
-    Among the candidates, the incumbents with the highest term come first, then nodes with an endpoint, and
-    then nodes that are not cordoned. Rendezvous hashing breaks ties.
+    Among the candidates, the incumbents with the highest term come first, then nodes that are not cordoned,
+    and then the pool's preferred nodes.
 
     Args:
         address: The address to announce.
         services: The Services that share the address.
         ranks: Sets of candidates, best first. The first set with an eligible node is used.
         incumbents: The term of each node that holds the address and may keep it.
-        cordoned: The nodes that may be shut down soon.
+        preferences: The nodes to avoid.
+        choose: The `first` of the `Rendezvous` that breaks ties.
     """
     required = required_nodes(services)
-    endpoints = frozenset(node for service in services for node in service.endpoints)
     for rank in ranks:
-        nodes = rank
-        if holders := [
-            name for name in incumbents if name in rank and (required is None or name in required)
-        ]:
+        nodes = rank if required is None else rank & required
+        if holders := [name for name in incumbents if name in nodes]:
             latest = max(incumbents[name] for name in holders)
             nodes = frozenset(name for name in holders if incumbents[name] == latest)
-        preferred = nodes & (endpoints if required is None else required)
-        if preferred:
-            return _choose_by_hash(address, preferred - cordoned or preferred)
-        if nodes and required is None:
-            staying = without(nodes, cordoned) if cordoned else nodes
-            return _choose_by_hash(address, staying or nodes)
+        if preferences.needs_endpoint and required is None:
+            nodes = nodes.intersection(node for service in services for node in service.endpoints) or nodes
+        if nodes:
+            subtract = without if nodes is rank else frozenset.difference
+            for avoided in filter(None, (preferences.cordoned, preferences.fallbacks)):
+                nodes = subtract(nodes, avoided) or nodes
+            return choose(address, nodes)
     return None
 
 

@@ -6,7 +6,7 @@ The results always equal those of a new `NodeElection` for all addresses. This m
 | Change | Addresses that are elected again |
 | --- | --- |
 | a Service or its endpoints | those of the Service |
-| what a node holds, or reports about addresses | those addresses |
+| what a node holds, drains, offers or reports about addresses | those addresses |
 | anything else about a node | those that the node is behind (see `NodeElection.nodes_behind`) |
 | a pool's announcers, or any node just after the start | all |
 """
@@ -32,7 +32,7 @@ from weaveipam.daemon.kubernetes.services.model import (
 from weaveipam.daemon.kubernetes.services.presence import ClusterView
 from weaveipam.daemon.kubernetes.services.terms import YIELDING
 from weaveipam.daemon.kubernetes.services.watchers import WatchedLink
-from weaveipam.kube.service_status import ROUTED_MODES, Announcers
+from weaveipam.kube.service_status import ROUTED_MODES, Announced, Announcers
 
 T = TypeVar("T")
 
@@ -52,8 +52,6 @@ class Result(NamedTuple):
     position: Position
     choice: NodeChoice
     address: Address
-    previous_node: str | None
-    """The last node other than this one that announced the address."""
     nodes: Collection[str] | None
     """The only nodes whose changes can alter the choice, or None if any node's can."""
     needs: Collection[tuple[str, int]]
@@ -80,6 +78,8 @@ class ElectionResults:
         """The `bgp` addresses that this node should advertise."""
         self.unknown: dict[str, NodeChoice] = {}
         """The choices for the `bgp` addresses that only nodes without a running daemon may advertise."""
+        self.hops: dict[str, str] = {}
+        """The `previous` of each choice that has one."""
         self._unheld: dict[str, float] = {}
         """When each address that its elected node does not hold starts to count as unannounced."""
         self._trials: dict[str, float] = {}
@@ -151,6 +151,9 @@ class ElectionResults:
             self.unknown.pop(address, None)
             if after and after.choice.is_unknown:
                 self.unknown[address] = after.choice
+            self.hops.pop(address, None)
+            if after and after.choice.previous:
+                self.hops[address] = after.choice.previous
             self._count_links(before, -1)
             self._count_links(after, 1)
         self.stale = set()
@@ -187,6 +190,18 @@ class ElectionResults:
         result = self._results.get(address)
         node = result.choice.node if result else None
         return node if node in self.election.terms_of(address) else None
+
+    def has_returned(self, address: str) -> bool:
+        """Returns whether an address has come to its elected node because that is its home."""
+        return address in self._results and self._results[address].choice.has_returned
+
+    def move_target(self, address: str) -> str | None:
+        """Returns the home to which this node may hand over an address that it holds, or None."""
+        result = self._results.get(address)
+        if not (result and self._users[address] and self._me in self.election.terms_of(address)):
+            return None
+        home = self.election.home_of(result.choice, self._users_of(address)[2], self._me)
+        return None if home is None or home.obstacle or home.node == self._me else home.node
 
     def contest_winner(self, address: str) -> str | None:
         """
@@ -227,24 +242,29 @@ class ElectionResults:
 
     def _elect_address(self, address: str, before: Result | None, now: float) -> Result:
         self.count += 1
-        users = sorted(self._users[address].items())
-        services = [self.services[name] for name, _ in users]
-        choice = self.election.choose(services[0].addresses[users[0][1]], services)
+        position, announced, services = self._users_of(address)
+        choice = self.election.with_forwarding(self.election.choose(announced, services), services)
         nodes = self.election.nodes_behind(choice, services)
-        previous_node = choice.node
-        if choice.here:
-            previous_node = before.previous_node if before else None
-            choice = self.election.with_previous(choice, previous_node)
-            if nodes is not None and previous_node is not None:
-                nodes = (*nodes, previous_node)
         if before:
-            choice = self._time_trial(before.choice, choice, now)
+            choice = self._note_return(before.choice, self._time_trial(before.choice, choice, now))
         choice = self._time_takeover(choice, now)
         parsed = parse_address(address)
         needs = [("", parsed.version)]
         if choice.here and any(not it.is_local and {*it.endpoints} - {self._me} for it in services):
             needs.append((choice.device or "", parsed.version))
-        return Result(users[0], choice, parsed, previous_node, nodes, needs)
+        return Result(position, choice, parsed, nodes, needs)
+
+    def _users_of(self, address: str) -> tuple[Position, Announced, list[AnnouncedService]]:
+        """Returns an address's position, its entry in its first Service, and its Services."""
+        users = sorted(self._users[address].items())
+        services = [self.services[name] for name, _ in users]
+        return users[0], services[0].addresses[users[0][1]], services
+
+    def _note_return(self, before: NodeChoice, choice: NodeChoice) -> NodeChoice:
+        """Marks a choice for as long as the address is on the node to which an offer has moved it."""
+        if before.chosen == choice.chosen:
+            return choice._replace(has_returned=True) if before.has_returned else choice
+        return choice._replace(has_returned=self.election.is_offered(choice.address))
 
     def _time_trial(self, before: NodeChoice, choice: NodeChoice, now: float) -> NodeChoice:
         """

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 from weaveipam.client.responses import CalicoDetection
 from weaveipam.daemon.kubernetes.services.cache import parse_addresses
+from weaveipam.daemon.kubernetes.services.forwarding import Forwarded
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.kube.service_status import (
     Announced,
@@ -25,7 +26,7 @@ FILE_NAME = "announced-services"
 The file in the data directory that stores the latest `Snapshot`, as a JSON array.
 
 Its elements are the Services, an unused object, `servers`, `hosts`, `calico`, the addresses whose mode is
-`layer2` instead of `local`, and each Service's `backends`.
+`layer2` instead of `local`, each Service's `backends`, and `forwarded`.
 """
 PREREQUISITES_FILE = "prerequisites"
 """The file that stores `ElectionStateMachine.prerequisites`. It is separate, so that it can be deleted."""
@@ -45,6 +46,7 @@ class Snapshot(NamedTuple):
 
     It is stored because, after a reboot, addresses can be added before the Node has been read.
     """
+    forwarded: Forwarded = Forwarded()
 
 
 class SnapshotWriter:
@@ -68,6 +70,7 @@ class SnapshotWriter:
         layer2 = layer2_addresses(entry for service in snapshot.services for entry in service.addresses)
         backends = {service.name: service.backends for service in snapshot.services}
         others: list[object] = [{}, snapshot.servers, snapshot.hosts, snapshot.calico, layer2, backends]
+        others.append(snapshot.forwarded)
         return f"[[{services}],{','.join(map(json.dumps, others))}]"
 
     def _encode_service(self, service: AnnouncedService) -> tuple[AnnouncedService, str]:
@@ -80,7 +83,8 @@ class SnapshotWriter:
 def read_snapshot(file: Path) -> Snapshot | None:
     """Returns the snapshot that a `SnapshotWriter` stored, or None if the file cannot be read."""
     try:
-        entries, _, servers, hosts, calico, layer2, backends = _completed(json.loads(file.read_bytes()))
+        stored = json.loads(file.read_bytes())
+        entries, _, servers, hosts, calico, layer2, backends, chains = _completed(stored)
         layer2 = set(layer2)
         services = [
             AnnouncedService(name, with_layer2((Announced(*entry) for entry in addresses), layer2), *more)
@@ -90,19 +94,20 @@ def read_snapshot(file: Path) -> Snapshot | None:
             it._replace(announcers=announcers_from(it.announcers), backends=backends.get(it.name, 0))
             for it in services
         ]
-        return Snapshot(services, servers and parse_addresses(servers), dict(hosts), tuple(calico))
+        forwarded = Forwarded(*map(dict, chains))
+        return Snapshot(services, servers and parse_addresses(servers), dict(hosts), tuple(calico), forwarded)
     except (OSError, ValueError, TypeError, LookupError, AttributeError):
         return None
 
 
 def _completed(stored: Sequence[Any]) -> list[Any]:
     """
-    Returns the seven elements of a stored snapshot.
+    Returns the eight elements of a stored snapshot.
 
-    COMPAT(0.7.0, stored): later elements may be missing, and the second may have the pod of each member,
+    COMPAT(0.13.0, stored): later elements may be missing, and the second may have the pod of each member,
     whose address stands in for `hosts`.
     """
-    elements: list[Any] = [*stored, *((), {}, (), (), {})[len(stored) - 2 :]][:7]
+    elements: list[Any] = [*stored, *((), {}, (), (), {}, ())[len(stored) - 2 :]][:8]
     elements[3] = elements[3] or {name: pod[0][0] for name, pod in stored[1].items() if pod[0]}
     return elements
 

@@ -39,6 +39,8 @@ from weaveipam.core.protocol.requests.status import MemberList, ServicePools
 from weaveipam.daemon.kubernetes.services.announcement_table import AnnouncementTable, Summary
 from weaveipam.daemon.kubernetes.services.candidates import PoolRules
 from weaveipam.daemon.kubernetes.services.election import NodeElection
+from weaveipam.daemon.kubernetes.services.forwarding import Forwarded
+from weaveipam.daemon.kubernetes.services.homes import HomeMoves
 from weaveipam.daemon.kubernetes.services.layout import Layout, canonical, layouts_of
 from weaveipam.daemon.kubernetes.services.link_health import LinkHealth
 from weaveipam.daemon.kubernetes.services.members import Members
@@ -117,6 +119,7 @@ class _View(NamedTuple):
     servers: Sequence[str]
     node_addresses: Sequence[str]
     gateways: Sequence[Address]
+    stored_hops: Mapping[str, str]
 
 
 class ElectionStateMachine:
@@ -128,10 +131,16 @@ class ElectionStateMachine:
         hosts: The address of each member with a profile, from the stored `Snapshot`.
         now: The time at which the daemon starts.
         prerequisites: The last value of that attribute in the previous process.
+        forwarded: The last value of that attribute, from the stored `Snapshot`.
     """
 
     def __init__(
-        self, name: str, hosts: Mapping[str, str], now: float, prerequisites: Mapping[str, bool] | None = None
+        self,
+        name: str,
+        hosts: Mapping[str, str],
+        now: float,
+        prerequisites: Mapping[str, bool] | None = None,
+        forwarded: Forwarded | None = None,
     ) -> None:
         self._name = name
         self.hosts = hosts
@@ -141,6 +150,9 @@ class ElectionStateMachine:
         self.results = ElectionResults(name)
         self.prerequisites = prerequisites or {}
         """Whether the host still has each prerequisite that it has ever had."""
+        self.forwarded = forwarded or Forwarded()
+        """This node's place in the chains of forwarding."""
+        self._stored_hops = self.forwarded.hops
         self._links = LinkHealth()
         self._verdict = OwnVerdict(name)
         self._proxy = ProxyStatus()
@@ -165,6 +177,11 @@ class ElectionStateMachine:
         """The term of each address in `_held`. None until `weaveipam routes` has reported."""
         self._term_inputs: object = None
         """What `_terms` was computed from. None if another member's profile has changed since."""
+        self._moves = HomeMoves()
+        self._homes_from: NodeElection | None = None
+        """The election from which `_moves` has the homes of this node's addresses."""
+        self._unchecked: Sequence[str] = ()
+        """The addresses that have changed since then."""
 
     def step(self, inputs: Inputs, now: float) -> Outcome:
         """Runs the election. Call it when the inputs change, and at the `wake_at` of the last outcome."""
@@ -180,9 +197,10 @@ class ElectionStateMachine:
         view = self._view_of(inputs, own, now)
         self._update_election(view, changed)
         own = self._judge(own, inputs, now)
+        self._plan_moves(now)
         profile = self._update_own(own, view.rules, inputs)
         self._update_election(view, [self._name])
-        stale = [*self.results.stale]
+        self._unchecked = stale = [*self.results.stale]
         self._update_table(inputs, own, now)
         timers.note_result(self.table.version, now)
         if own is None and inputs.is_enabled:
@@ -250,8 +268,18 @@ class ElectionStateMachine:
             prerequisites=tuple(sorted(filter(known.get, known))),
         )
 
+    def _plan_moves(self, now: float) -> None:
+        """Decides which address this node offers to its home."""
+        results, offered = self.results, self._moves.offered
+        changed = {*self._unchecked, *results.stale}
+        if results.election is not self._homes_from:
+            self._homes_from = results.election
+            changed.update(self._terms or ())
+        is_taken = any(name != self._name for name in results.election.terms_of(offered or ""))
+        self._moves.step({it: results.move_target(it) for it in changed}, now, is_taken=is_taken)
+
     def _wake_at(self, now: float) -> float:
-        deadlines = [self._members.due_at, self.results.due_at]
+        deadlines = [self._members.due_at, self.results.due_at, self._moves.due_at]
         deadlines += (at for part in (self._timers, self._links, self._verdict) for at in part.deadlines)
         return min((at for at in deadlines if at > now), default=math.inf)
 
@@ -308,6 +336,7 @@ class ElectionStateMachine:
             inputs.servers,
             inputs.node_addresses,
             inputs.report.gateways if inputs.report else (),
+            self._stored_hops if now < self._timers.recalling_until else {},
         )
 
     def _update_election(self, view: _View, changed: Sequence[str]) -> None:
@@ -349,6 +378,7 @@ class ElectionStateMachine:
             gateways=view.gateways,
             abandoned=view.abandoned,
             stalled=view.stalled,
+            hops=_without_known_nodes(view.stored_hops, self._layouts),
         )
         return NodeElection(self._name, cluster, view.rules, self._layouts)
 
@@ -359,14 +389,28 @@ class ElectionStateMachine:
             return b""
         own = with_relevant_conflicts(own, self.results.election.presence.names)
         own = rules.apply_to_profile(own, dict(inputs.pools.labels))
-        own = own._replace(terms=self._update_terms(own, has_report=inputs.report is not None))
+        terms = self._update_terms(own, has_report=inputs.report is not None)
+        if inputs.report is not None:
+            ranks = self.results.election.chains.advance_ranks(
+                self.forwarded, [*map(str, own.draining)], terms
+            )
+            self.forwarded = self.forwarded._replace(ranks=ranks)
+        own = own._replace(
+            terms=terms,
+            drain_ranks=self.forwarded.ranks,
+            offered=self._moves.offered,
+            knows_homes=True,
+        )
         if own != self._encoded[0]:
             self._encoded = own, encode_profile(own, CONTENT_BYTES_MAX)
             published = decode_profile(self._encoded[1]) or own
             # Use the profile as the other daemons see it, so that all choose the same node. A node that still
             # holds addresses counts as ready, because the others wait for it.
             self._own = own._replace(
-                links=published.links, terms=published.terms, is_ready=own.is_ready or own.is_holding
+                links=published.links,
+                terms=published.terms,
+                drain_ranks=published.drain_ranks,
+                is_ready=own.is_ready or own.is_holding,
             )
         return self._encoded[1]
 
@@ -417,6 +461,7 @@ class ElectionStateMachine:
             address: None if result is None else (result.position, result.choice.document())
             for address, result in results.elect(now).items()
         }
+        self.forwarded = self.forwarded._replace(hops=dict(results.hops))
         self._watched = results.watched()
         summary = unknown._replace(
             known=True,
@@ -446,6 +491,12 @@ def _edit_profile(published: bytes, edit: Callable[[NodeProfile], NodeProfile]) 
     if last is None or edit(last) == last:
         return published
     return encode_profile(edit(last), CONTENT_BYTES_MAX)
+
+
+def _without_known_nodes(hops: Mapping[str, str], layouts: Mapping[str, Layout]) -> dict[str, str]:
+    """Returns the hops to IPs that no profile lists."""
+    known = {address for layout in layouts.values() for address in layout.addresses} if hops else set()
+    return {address: hop for address, hop in hops.items() if hop not in known}
 
 
 def _nodes_of(

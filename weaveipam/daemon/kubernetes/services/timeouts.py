@@ -40,6 +40,8 @@ class ElectionTimeouts:
         """Until when the daemon waits for its first report, and for the first profile of another node."""
         self.discovering_until = math.inf
         """Until when the nodes without a profile count as alive."""
+        self.recalling_until = now + DISCOVERY_ALONE_S
+        """Until when stored hops stand in for missing profiles. It needs no timer, because reports follow."""
         self.holding_until = math.inf
         """Until when the node may keep its addresses, because its pod is not ready."""
         self.watching_until = -math.inf

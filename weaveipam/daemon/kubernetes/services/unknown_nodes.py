@@ -8,7 +8,7 @@ from ipaddress import ip_network
 from weaveipam.core.protocol.node_profile import Network, NodeProfile
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService, parse_address
 from weaveipam.daemon.kubernetes.services.presence import ClusterView
-from weaveipam.daemon.kubernetes.services.ranking import elect_node
+from weaveipam.daemon.kubernetes.services.ranking import Preferences, elect_node
 from weaveipam.kube.service_status import Announced
 
 
@@ -20,7 +20,8 @@ class UnknownNodes:
     incumbent of a Service address, the daemon leaves that address to it.
     """
 
-    def __init__(self, me: str, cluster: ClusterView) -> None:
+    def __init__(self, me: str, cluster: ClusterView, *, elects_homes: bool) -> None:
+        self._preferences = Preferences(needs_endpoint=not elects_homes)
         self._nodes = nodes = cluster.nodes
         self._live = frozenset(name for name in cluster.live if name in nodes and not nodes[name].is_excluded)
         self._ready = frozenset(name for name in self._live if nodes[name].is_ready)
@@ -74,5 +75,5 @@ class UnknownNodes:
         segment = self.segment_of(announced)
         if segment not in self._ranks:
             self._ranks[segment] = [segment & nodes for nodes in (self._in_gossip, self._ready, self._live)]
-        node = elect_node(announced.address, services, self._ranks[segment], {})
+        node = elect_node(announced.address, services, self._ranks[segment], {}, self._preferences)
         return node if node in self.nodes else None

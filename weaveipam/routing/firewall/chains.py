@@ -181,9 +181,8 @@ def moved_chain(version: int, moved: Mapping[Address, Address]) -> Chain | None:
 
     The rules match packets of connections that conntrack on this node does not know. Because the kernel
     discards a new conntrack entry when its packet is dropped, every packet of such a connection has the state
-    NEW, except for FIN and RST packets, which are INVALID.
-
-    So are ICMP errors about such a connection, of which path MTU discovery must reach the server.
+    NEW, except for FIN and RST packets, which are INVALID. The ICMP errors of path MTU discovery are INVALID
+    too, and are also forwarded, because the server would otherwise keep sending packets that are too big.
 
     The nodes form a ring while an address moves, so a packet can circle. `TEE` decrements the TTL but never
     drops the packet, so it is dropped when the TTL runs out. Accepting it would reset a connection that the

@@ -201,6 +201,10 @@ class AnnouncingCluster(PodCluster):
         """Starts sending continuous traffic from the client host to the given Service addresses."""
         return Callers(self._client, [(address, PORT) for address in addresses], pause_s)
 
+    def connect(self, address: str) -> socket.socket:
+        """Opens a connection from the client host to a Service address. The caller must close it."""
+        return within(self._client, lambda: socket.create_connection((address, PORT), WAIT_TIMEOUT_S))
+
     def reach(self, address: str, port: int = PORT) -> str | None:
         """
         Connects from the client host to an address, and returns the name of the node that responds.

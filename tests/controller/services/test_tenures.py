@@ -63,6 +63,18 @@ def test_a_move_is_recorded_once_it_lasts() -> None:
     )
 
 
+def test_a_move_for_balance_has_its_own_reason() -> None:
+    """The old node is healthy, so only the daemon knows why the address has left it."""
+    leader, returned = Leader({}, a="alive", b="alive"), announced("b")
+    returned["addresses"][0]["has_returned"] = True
+    for minute in range(2):
+        leader.poll(minute, "a")
+    for _ in range(2):
+        leader.tenures.note(returned, "2027-01-08T10:02:00Z")
+
+    assert leader.poll(3, "b").endswith("It last left a, because it returned to its home node for balance")
+
+
 def test_a_new_leader_continues_the_condition() -> None:
     """It keeps the time while the node is the same, and explains a move that happened without a leader."""
     item: dict[str, Any] = {}

@@ -23,6 +23,7 @@ from weaveipam.daemon.kubernetes.services.cache import (
     ServiceCache,
     read_service,
 )
+from weaveipam.daemon.kubernetes.services.forwarding import Forwarded
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.permissions import BINDING
 from weaveipam.daemon.kubernetes.services.snapshot import Snapshot, SnapshotWriter, read_snapshot
@@ -306,7 +307,9 @@ def test_facts_on_the_disk(tmp_path: Path) -> None:
     """A snapshot is read back as written. An empty snapshot has no file, and a damaged file is ignored."""
     file = tmp_path / "facts"
     service = AnnouncedService("a/b", [GOOD], is_local=True, endpoints=["a"])
-    snapshot = Snapshot([service], ["192.0.2.9"])
+    snapshot = Snapshot(
+        [service], ["192.0.2.9"], forwarded=Forwarded({"192.0.2.5": 2}, {"192.0.2.5": "192.0.2.1"})
+    )
     writer = SnapshotWriter(file)
 
     writer.write(snapshot)

@@ -205,6 +205,17 @@ def test_the_clients_of_a_failed_node_get_a_reset(*, has_gateway: bool) -> None:
     assert clients.path("a") == "b"
 
 
+def test_the_checker_finds_a_reset() -> None:
+    """Without conntrack, the old node cannot know that it still has a connection."""
+    segment = Segment("ab")
+    Clients(segment).connect("a")
+    segment.hosts["a"].conntrack = "missing"
+    segment.drain("a", "b")
+
+    with pytest.raises(AssertionError, match="b resets a connection"):
+        segment.run(DRAINED_S)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(30))
 def test_random_changes(seed: int) -> None:

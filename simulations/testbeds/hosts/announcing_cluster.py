@@ -34,6 +34,7 @@ from simulations.testbeds.installation import ACCOUNT as POD_ACCOUNT
 from simulations.testbeds.installation import NAMESPACE, apply
 from simulations.testbeds.waiting import wait_until
 from weaveipam.daemon.kubernetes.pod_cache import DAEMON_LABEL
+from weaveipam.daemon.kubernetes.services.rendezvous import Rendezvous
 from weaveipam.kube.client import NODES, PODS, Client, ExistsError
 from weaveipam.kube.discovery import SLICES
 from weaveipam.kube.objects import Condition, with_conditions
@@ -246,6 +247,11 @@ class AnnouncingCluster(PodCluster):
         """
         logs = partial(log_tails, self.routes)
         return wait_until(condition, what, timeout_s=WAIT_TIMEOUT_S, pause_s=0.05, details=logs)
+
+
+def home_of(address: str, nodes: Iterable[str]) -> str:
+    """Returns the node that gets a new layer 2 address, if the given nodes are eligible and healthy."""
+    return Rendezvous().first(address, frozenset(nodes))
 
 
 async def create_service(

@@ -7,22 +7,23 @@ import socket
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any
 
 import pytest
 
+from simulations.testbeds.hosts.announcing_cluster import home_of
 from simulations.testbeds.kubernetes import workload
-from simulations.testbeds.kubernetes.base_image import BUSYBOX
 from simulations.testbeds.kubernetes.cluster import Cluster
 from simulations.testbeds.kubernetes.node_namespaces import in_network
 from simulations.testbeds.waiting import wait_until
+from support import echo
 from support.load_balancer import (
     ADDRESSES,
-    DEPLOY,
     POOL,
     SLOW_S,
+    announcers,
     change,
     check_failover,
     dual_stack_cluster,
@@ -48,8 +49,7 @@ GROUP = {
 }
 KUBELET_PORT = 10250
 LONG_S = 300.0
-"""Longer than a new announcer forwards open connections to the previous one."""
-ECHO_PORT = 7007
+"""Long enough for the addresses whose home is a new node to move there."""
 
 pytestmark = [
     pytest.mark.cluster,
@@ -174,49 +174,12 @@ def test_a_client_outside_reaches_the_pods(cluster: Cluster, source: dict[str, A
     check_failover(cluster, pods, lost)
 
 
-def serve_echo(cluster: Cluster, addresses: list[str]) -> None:
-    """Starts one pod that echoes, behind a Service for each address. Each further pod gets another node."""
-    labels = {"app": "echo"}
-    container = {
-        "name": "echo",
-        "image": BUSYBOX,
-        "imagePullPolicy": "Never",
-        "command": ["nc", "-ll", "-p", str(ECHO_PORT), "-e", "cat"],
-        "readinessProbe": {"tcpSocket": {"port": ECHO_PORT}, "periodSeconds": 2},
-    }
-    apart = {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": labels}}
-    affinity = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [apart]}}
-    pod = {"metadata": {"labels": labels}, "spec": {"containers": [container], "affinity": affinity}}
-    balancer = {"type": "LoadBalancer", "selector": labels, "ports": [{"port": ECHO_PORT}]}
-    objects: list[tuple[str, str, str, object]] = [
-        ("weaveipam.io/v1", "WeavePool", "lan", {"ranges": addresses, "services": "layer2"}),
-        ("apps/v1", "Deployment", "echo", {"selector": {"matchLabels": labels}, "template": pod}),
-        *(("v1", "Service", f"echo-{number}", balancer) for number in range(len(addresses))),
-    ]
-    kubectl(cluster, "apply", "-k", str(DEPLOY / "services"))
-    for version, kind, name, spec in objects:
-        workload.apply(
-            cluster, [{"apiVersion": version, "kind": kind, "metadata": {"name": name}, "spec": spec}]
-        )
-    kubectl(cluster, "rollout", "status", "deployment/echo", "--timeout=3m")
-
-
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("cluster", ["iptables"], indirect=True)
 def test_connections_survive_a_scale_up_and_a_new_node(cluster: Cluster) -> None:
-    """After a scale-up and a new node, no address moves, and a TCP connection to each lasts five minutes."""
+    """A new node gets only the addresses whose home it is, and all TCP connections last five minutes."""
     addresses = [f"192.0.2.{number}" for number in range(200, 208)]
-    serve_echo(cluster, addresses)
-
-    def connect(address: str) -> socket.socket | None:
-        with suppress(OSError):
-            return in_network(
-                cluster.network.control, partial(socket.create_connection, (address, ECHO_PORT), 30)
-            )
-        return None
-
-    def announcers() -> list[list[str]]:
-        return [[node.name for node in holders(cluster, cluster.nodes, address)] for address in addresses]
+    echo.serve(cluster, {"lan": {"ranges": addresses}})
 
     def grow() -> float:
         change(cluster, "deployment/echo", replicas=4)
@@ -225,15 +188,13 @@ def test_connections_survive_a_scale_up_and_a_new_node(cluster: Cluster) -> None
         return time.monotonic()
 
     with ExitStack() as stack, ThreadPoolExecutor(1) as pool:
-        connections = [
-            stack.enter_context(wait_until(partial(connect, address), timeout_s=SLOW_S))
-            for address in addresses
-        ]
-        before, grown_at = announcers(), pool.submit(grow)
+        connections = [stack.enter_context(echo.connect(cluster, address)) for address in addresses]
+        before, grown_at = announcers(cluster, addresses), pool.submit(grow)
         while not grown_at.done() or time.monotonic() < grown_at.result() + LONG_S:
             for connection in connections:
-                connection.sendall(b"x")
-                assert b"x" == connection.recv(1)
+                echo.exchange(connection)
             time.sleep(1)
 
-    assert before == announcers()
+    names = [node.name for node in cluster.nodes]
+    assert before == {address: [home_of(address, names[:3])] for address in addresses}
+    assert before != announcers(cluster, addresses) == {it: [home_of(it, names)] for it in addresses}

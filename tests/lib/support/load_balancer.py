@@ -5,7 +5,7 @@ from __future__ import annotations
 import http.client
 import json
 import os
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
 from functools import partial
 from ipaddress import ip_address
@@ -89,6 +89,11 @@ def holders(cluster: Cluster, nodes: list[Node], address: str) -> list[Node]:
         if ip_address(address) in in_network(cluster.network.node(node.number), read_responding)
         or node.run(["ip", "address", "show", "to", address]).stdout
     ]
+
+
+def announcers(cluster: Cluster, addresses: Iterable[str]) -> dict[str, list[str]]:
+    """The names of the nodes that hold each address."""
+    return {it: [node.name for node in holders(cluster, cluster.nodes, it)] for it in addresses}
 
 
 def serve(cluster: Cluster, source: dict[str, Any]) -> dict[str, str]:

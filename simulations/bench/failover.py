@@ -25,7 +25,7 @@ from typing import NamedTuple
 from simulations.bench.bench import Bench
 from simulations.bench.results import Row, Table
 from simulations.testbeds.apiserver import ApiServer
-from simulations.testbeds.hosts.announcing_cluster import AnnouncingCluster
+from simulations.testbeds.hosts.announcing_cluster import AnnouncingCluster, find_address
 from simulations.testbeds.hosts.callers import OPEN
 from simulations.testbeds.hosts.keepalived import PROGRAM, Keepalived
 from simulations.testbeds.hosts.namespaces import why_unavailable
@@ -49,12 +49,14 @@ BRIEF_OUTAGE_S = 2.5
 """Seconds for which the switch drops a node's packets in a brief network outage."""
 ARP_PER_S_MAX, CPU_PERCENT_MAX = 5, 1
 """The limits for an idle node: ARP packets per second, and CPU usage in percent of one core."""
-WEAVEIPAM_IPS, KEEPALIVED_IPS = ("172.30.0.200", "fd30::200"), ("172.30.0.210", "fd30::210")
+_NAMES = [f"node-{number}" for number in range(1, max(NODES) + 1)]
+WEAVEIPAM_IPS = find_address("172.30.0.110", _NAMES), find_address("fd30::110", _NAMES)
+KEEPALIVED_IPS = "172.30.0.210", "fd30::210"
 """The IPv4 and IPv6 addresses that weaveipam announces in `layer2` mode, and those of keepalived."""
-LOCAL_IPS = "172.30.0.201", "fd30::201"
+LOCAL_IPS = find_address("172.30.0.160", _NAMES), find_address("fd30::160", _NAMES)
 """The addresses that weaveipam announces in `local` mode, only during the power failures."""
 ACTIVE_NODE, STANDBY_NODE = "node-1", "node-2"
-"""The node that initially announces the addresses and then fails, and a second node that stays up."""
+"""The node that is the home of weaveipam's addresses and then fails, and a second node that stays up."""
 _ETH_P_ALL = 3
 """The protocol number with which a packet socket captures all frames."""
 SETTLE_S = 4.0
@@ -255,10 +257,10 @@ def _isolate_other_node(testbed: _Testbed, down_s: float) -> None:
 
 
 def _drain(testbed: _Testbed, _down_s: float) -> None:
-    """Moves the endpoint to the standby node, and cordons the announcing node until the addresses move."""
+    """Moves the endpoint to the standby node, and cordons the other nodes until the addresses move."""
     testbed.cluster.move_endpoints("web", [STANDBY_NODE])
     testbed.keepalived[ACTIVE_NODE].send(signal.SIGTERM)
-    with testbed.cluster.cordoned(ACTIVE_NODE):
+    with testbed.cluster.cordoned(*testbed.cluster.daemons.keys() - {STANDBY_NODE}):
         testbed.cluster.wait(
             lambda: all(testbed.cluster.holders(text) == [STANDBY_NODE] for text in WEAVEIPAM_IPS),
             "the addresses have moved",

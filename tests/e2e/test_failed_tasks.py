@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from simulations.testbeds.apiserver import ApiServer
-from simulations.testbeds.hosts.announcing_cluster import AnnouncingCluster
+from simulations.testbeds.hosts.announcing_cluster import AnnouncingCluster, find_address
 from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.pod_daemon import PodDaemon
@@ -28,7 +28,7 @@ from weaveipam.kube.service_status import Announced
 
 pytestmark = pytest.mark.slow
 
-ADDRESS = "172.30.0.200"
+ADDRESS = find_address("172.30.0.200", ["node-1", "node-2"])
 LIFETIME_S = 60
 """Seconds after which the kernel drops an address that `weaveipam routes` has not renewed."""
 _NOT_TESTED = ("RequestHandler", "AioServer", ": restarting", ": Manager._keep_running")

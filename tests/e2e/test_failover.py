@@ -19,7 +19,7 @@ from pyroute2.netlink.rtnl import RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR
 from pyroute2.netlink.rtnl.ifaddrmsg import IFA_F_TENTATIVE
 
 from simulations.testbeds.hosts import forks
-from simulations.testbeds.hosts.announcing_cluster import OTHER_PORT, AnnouncingCluster
+from simulations.testbeds.hosts.announcing_cluster import OTHER_PORT, AnnouncingCluster, find_address
 from simulations.testbeds.hosts.callers import OPEN
 from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.hosts.place import within
@@ -31,8 +31,9 @@ from weaveipam.routing.kernel.iptables import of_host
 pytestmark = pytest.mark.root
 
 RIGHTS = Path(__file__).parents[2] / "deploy" / "services" / "node-rights.yaml"
-ADDRESSES = ("172.30.0.200", "fd30::200")
 NAMES = FIRST, SECOND, THIRD = "node-1", "node-2", "node-3"
+ADDRESSES = tuple(find_address(start, NAMES, ordered=2) for start in ("172.30.0.202", "fd30::202"))
+"""Their home is the first node, and without that node it is the second."""
 
 
 @pytest.fixture(params=["layer2", "local"])
@@ -285,13 +286,12 @@ def test_a_kernel_without_nftables_for_layer2(cluster: AnnouncingCluster) -> Non
         lambda: all(it["chosen"] == SECOND for name in NAMES for it in entries(cluster, name)), "calm"
     )
 
-    cluster.move_endpoints("web", [THIRD])
     with cluster.callers(ADDRESSES) as callers:
         cluster.wait(lambda: callers.has_served(SECOND), "connections are open")
         assert routes.pid is not None
         os.kill(routes.pid, signal.SIGTERM)
         daemon.terminate()
         routes.close()
-        cluster.wait(lambda: callers.has_served(THIRD), "the next node serves")
+        cluster.wait(lambda: callers.has_served(FIRST), "the next node serves")
 
     assert [] == callers.failures

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from simulations.testbeds.apiserver import ApiServer
-from simulations.testbeds.hosts.announcing_cluster import AnnouncingCluster
+from simulations.testbeds.hosts.announcing_cluster import AnnouncingCluster, find_address
 from simulations.testbeds.hosts.place import GOSSIP_PORT
 from simulations.testbeds.installation import NAMESPACE
 from simulations.testbeds.waiting import async_wait_until
@@ -33,6 +33,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.root]
 Step = Callable[[World], Awaitable[object]]
 HEALTHY = (f"service {TENANT}/bystander", "pool quiet", f"pod {TENANT}/neighbour")
 TINY = {"ranges": ["172.30.0.230/32"], "services": "layer2", "manual": True}
+AT_NODE_2 = find_address("172.30.0.241", ["node-2", "node-1", "node-3"])
+AT_NODE_3 = find_address("172.30.0.206", ["node-3", "node-1", "node-2"])
 LOT = Lot("blue", "10.100.1")
 
 
@@ -59,7 +61,7 @@ async def world(cluster: AnnouncingCluster) -> AsyncIterator[World]:
     """The cluster with the things in `HEALTHY`."""
     async with running_world(cluster) as world:
         await world.add_pool("quiet", {"ranges": ["172.30.0.240/29"], "services": "layer2", "manual": True})
-        await served("bystander", "node-2", pools="quiet")(world)
+        await served("bystander", "node-2", pools="quiet", addresses=AT_NODE_2)(world)
         pods = world.clients["Pod"]
         await world.add_pool(LOT.name, {"ranges": [LOT.subnet], **pods.pool_settings(LOT)})
         await pods.start([Request("neighbour", LOT, NAMED)])
@@ -304,7 +306,7 @@ OUTAGES = [
     Failure(
         "a dead node whose endpoint is still ready",
         steps(
-            served("web", "node-3"),
+            served("web", "node-3", addresses=AT_NODE_3),
             shown("service web", "Announced since: "),
             lambda world: asyncio.to_thread(world.cluster.kill, "node-3"),
             node_is("Unknown"),

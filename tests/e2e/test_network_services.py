@@ -12,7 +12,7 @@ import pytest
 
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts import forks
-from simulations.testbeds.hosts.announcing_cluster import OTHER_PORT, AnnouncingCluster
+from simulations.testbeds.hosts.announcing_cluster import OTHER_PORT, AnnouncingCluster, find_address
 from simulations.testbeds.hosts.namespaces import ping, why_unavailable
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.processes import Daemon
@@ -42,7 +42,12 @@ pytestmark = [
 ]
 
 RBAC = Path(__file__).parents[2] / "deploy" / "services" / "node-rights.yaml"
-MODES = {"172.30.0.200": "local", "fd30::200": "local", "172.30.0.201": "layer2", "fd30::201": "layer2"}
+MODES = {
+    find_address(f"{prefix}{start}", ["node-1", "node-2"]): mode
+    for mode, start in (("local", 200), ("layer2", 220))
+    for prefix in ("172.30.0.", "fd30::")
+}
+"""The mode of each Service address. Their home is node-1."""
 ROUTER = ("172.30.1.254", "fd30:1::254")
 """The router has no route to pods, so it replies only to masqueraded packets."""
 RELOADS = {

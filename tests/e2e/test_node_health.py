@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from simulations.testbeds.hosts.announcing_cluster import PORT, AnnouncingCluster
+from simulations.testbeds.hosts.announcing_cluster import PORT, AnnouncingCluster, find_address
 from simulations.testbeds.hosts.namespaces import port_of, why_unavailable
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.rollout import kube_proxy
@@ -26,7 +26,8 @@ pytestmark = [pytest.mark.root, pytest.mark.nightly]
 
 RIGHTS = Path(__file__).parents[2] / "deploy" / "services" / "node-rights.yaml"
 NAMES = FIRST, SECOND, THIRD = "node-1", "node-2", "node-3"
-ADDRESS = "172.30.0.200"
+ADDRESS = find_address("172.30.0.200", NAMES)
+"""Like all addresses in these tests, it has its home on the first node, which gets the faults."""
 
 
 @pytest.fixture
@@ -62,7 +63,7 @@ def restart(cluster: AnnouncingCluster, name: str) -> None:
 
 def test_a_dead_link(cluster: AnnouncingCluster) -> None:
     """A link that has lost its VLAN is reported, and gets no address although all nodes have restarted."""
-    old, new = "203.0.113.200", "203.0.113.201"
+    old, new = (find_address(f"203.0.113.{number}", NAMES) for number in (100, 200))
     run(cluster, "router", "ip link add dmz up type bridge")
     for number, host in enumerate((*NAMES, "client"), 1):
         peer = f"peer name eth1 netns {namespace_of(cluster, host)}"
@@ -118,7 +119,7 @@ def test_a_failed_kube_proxy(
     """A failed kube-proxy is reported across a restart, and loses only the addresses that it cannot serve."""
     if missing := [name for name in ("kube-proxy", "nft") if not find(name)]:
         pytest.skip(f"not installed: {', '.join(missing)}")
-    changed, unchanged, new = (f"172.30.0.{number}" for number in (200, 201, 202))
+    changed, unchanged, new = (find_address(f"172.30.0.{number}", NAMES) for number in (200, 210, 220))
     with ExitStack() as stack:
         cluster.start(*NAMES)
         proxies = {name: stack.enter_context(kube_proxy(cluster, name, kubeconfig, mode)) for name in NAMES}

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from simulations.testbeds.apiserver import ApiServer
-from simulations.testbeds.hosts.announcing_cluster import AnnouncingCluster
+from simulations.testbeds.hosts.announcing_cluster import AnnouncingCluster, find_address
 from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.waiting import async_wait_until
 from support.browser import Page, browsing, chromium
@@ -24,7 +24,9 @@ pytestmark = [
     pytest.mark.skipif(chromium() is None, reason="needs a browser: apt-get install chromium"),
 ]
 
-WEB, DNS, IDLE = "172.30.0.200", "172.30.0.201", "172.30.0.202"
+WEB = find_address("172.30.0.200", ["node-3", "node-1", "node-2"])
+DNS = find_address(WEB, ["node-2", "node-1", "node-3"])
+IDLE = "172.30.0.219"
 ROWS = "[...services.rows].map(row => [...row.cells].map(cell => cell.innerText.trim()))"
 STATIC = "weaveipam.io/addresses"
 
@@ -49,7 +51,7 @@ def cluster(own_api_server: ApiServer, tmp_path: Path) -> Iterator[AnnouncingClu
         await add_service(client, "shop/late", ["node-1"], {STATIC: WEB})
 
     with running_with_services(own_api_server.kubeconfig, 3, tmp_path) as running:
-        pool = {"ranges": [f"{WEB}-172.30.0.219"], "services": "layer2"}
+        pool = {"ranges": [f"{WEB}-{IDLE}"], "services": "layer2"}
         running.daemons["node-1"].ask("POST", "/v1/pools?wait=60", {"name": "lan", **pool})
         running.administer(add_services)
         yield running

@@ -92,7 +92,11 @@ class AnnouncingCluster(PodCluster):
     def add_service(
         self, name: str, addresses: Sequence[Announced], nodes: Iterable[str], policy: str = "Cluster"
     ) -> None:
-        """Creates a Service with the given addresses, and a ready endpoint on each of the given nodes."""
+        """
+        Creates a Service with the given addresses, and a ready endpoint on each of the given nodes.
+
+        With the policy `Cluster`, the endpoints do not decide which node announces it. See `find_address`.
+        """
         self.administer(lambda client: create_service(client, name, addresses, nodes, policy))
 
     def assign(self, name: str, addresses: Sequence[Announced]) -> None:
@@ -124,7 +128,7 @@ class AnnouncingCluster(PodCluster):
         Waits until every daemon knows every node's interface addresses, which are part of its node profile.
 
         Only then can each node be elected to announce a Service. A Service that is created earlier stays on
-        whichever node started first.
+        whichever node started first, for some minutes.
         """
 
         def knows_all(daemon: Daemon) -> bool:
@@ -169,7 +173,8 @@ class AnnouncingCluster(PodCluster):
         for name in names:
             self.lab.heal(name)
             self.daemons[name].start()
-            self.routes[name].start()
+            sources = self.daemons[name].plan.sources
+            self.routes[name].start(["env", f"--chdir={sources}"] if sources else [])
         for name in names:
             self.daemons[name].wait_ready(WAIT_TIMEOUT_S)
 
@@ -252,6 +257,18 @@ class AnnouncingCluster(PodCluster):
 def home_of(address: str, nodes: Iterable[str]) -> str:
     """Returns the node that gets a new layer 2 address, if the given nodes are eligible and healthy."""
     return Rendezvous().first(address, frozenset(nodes))
+
+
+def find_address(start: str, nodes: Sequence[str], *, ordered: int = 1) -> str:
+    """
+    Returns the first address from `start` whose home among the nodes is the first of them.
+
+    With `ordered=2`, the address moves to the second node if the first one fails, and so on.
+    """
+    address = ip_address(start)
+    while any(home_of(str(address), nodes[place:]) != nodes[place] for place in range(ordered)):
+        address += 1
+    return str(address)
 
 
 async def create_service(

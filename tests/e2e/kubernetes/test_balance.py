@@ -50,7 +50,7 @@ def report(cluster: Cluster, stage: str) -> Placement:
     placement = announcers(cluster, ADDRESSES)
     for addresses in (ORDINARY, PREFERRING):
         counts = Counter(name for address in addresses for name in placement[address])
-        print(time.strftime("%T"), stage, sorted(counts.items()))
+        print(time.strftime("%T"), stage, sorted(counts.items()))  # noqa: T201 - for the report
     return placement
 
 
@@ -100,7 +100,7 @@ def check_reasons(cluster: Cluster, address: str, previous: str, home: str) -> N
 def test_addresses_are_at_their_homes_after_a_rollout_and_a_rolling_reboot(cluster: Cluster) -> None:
     """Busy and idle connections from before a move for balance still work ten minutes after it."""
     names = [node.name for node in cluster.nodes]
-    homes = {it: [home_of(it, names)] for it in ORDINARY} | {it: names[-1:] for it in PREFERRING}
+    homes = {it: [home_of(it, names)] for it in ORDINARY} | dict.fromkeys(PREFERRING, names[-1:])
     assert {homes[address][0] for address in ORDINARY} == {*names}
     kubectl(cluster, "label", "node", names[-1], UPLINK)
 

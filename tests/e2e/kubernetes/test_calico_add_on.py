@@ -210,14 +210,18 @@ def sample_connections(user: User, address: str) -> set[tuple[str, str]]:
 
 def assert_services(user: User) -> None:
     """With `Cluster`, all pods serve an outside client. With `Local`, the announcer's pod sees its IP."""
-    for address, (_, policy) in SERVICES.items():
-        node = announcer(user, address)
+
+    def find_differences(address: str, policy: str) -> set[tuple[str, str]]:
+        node = announcer(user, address)  # the address can return to its home between two attempts
         expected = {(node.name, str(CONTROL_ADDRESS))}
         if policy == "Cluster":
             expected = {(each.name, str(node.address)) for each in user.nodes}
+        return expected ^ sample_connections(user, address)
+
+    for address, (_, policy) in SERVICES.items():
         # kube-proxy needs a moment for a new endpoint, and keeps that of a lost node until it is NotReady.
-        sample = partial(sample_connections, user, address)
-        wait_until(sample, accept=expected.__eq__, ignoring=OSError, timeout_s=PATIENCE_S)
+        differences = partial(find_differences, address, policy)
+        wait_until(differences, accept=lambda it: not it, ignoring=OSError, timeout_s=PATIENCE_S)
         assert probes.fetch(user.cluster.network.control, address, 80, 10) is None
 
 

@@ -111,8 +111,13 @@ def reach(user: User, pod: str, addresses: Sequence[str] = ADDRESSES) -> None:
 def serve_from_another_node(user: User) -> tuple[Node, Node]:
     """Exposes the pod `first`, and returns the holder of both addresses and the pod's node, which differ."""
     holder, other, _ = user.nodes
-    start_pod(user, "initial", holder)  # a new address goes to a node with an endpoint, and stays there
+    start_pod(user, "initial", holder)
+    # The addresses go to the only node that is not cordoned. Beside Cilium, they never move for balance.
+    others = " ".join(node.name for node in user.nodes[1:])
+    user.run(f"kubectl cordon {others}")
     create_service(user)
+    wait_until(lambda: holder_names(user) == [[holder.name]] * 2)
+    user.run(f"kubectl uncordon {others}")
     reach(user, "initial")
     start_pod(user, "first", other)
     reach(user, "first")

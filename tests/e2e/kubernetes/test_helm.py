@@ -17,6 +17,7 @@ import pytest
 import yaml
 
 from simulations.testbeds.background import repeating
+from simulations.testbeds.hosts.announcing_cluster import home_of
 from simulations.testbeds.kubernetes import checks, disruption_check, observe, probes, workload
 from simulations.testbeds.kubernetes.layout import Variant
 from simulations.testbeds.kubernetes.node import Node
@@ -65,12 +66,15 @@ spec: {addresses: [10.60.0.8/29]}
 """
 API_NAME = "kubernetes.default.svc.cluster.local"
 PUBLIC_DNS = "192.0.2.210"
+_SPARE = [f"192.0.2.{number}" for number in range(220, 250)]
+LAN = [address for address in _SPARE if home_of(address, ["node-1", "node-2", "node-3"]) == "node-2"][:5]
+"""Addresses whose home is the node of the pod `echo`, so that both releases announce them there."""
 POOLS = f"""
 apiVersion: weaveipam.io/v1
 kind: WeavePool
 metadata: {{name: lan}}
 spec:
-  ranges: [192.0.2.200-192.0.2.204]
+  ranges: {json.dumps(LAN)}
   services: layer2
   manual: true
   announcerSelector: kubernetes.io/os=linux
@@ -93,7 +97,7 @@ spec: {{ranges: [10.61.0.0/16], manual: true, masquerade: false}}
 """
 """Pools with the settings that are stored as labels. None may serve an ordinary Service automatically."""
 EDITS = {
-    "lan": ("manual", {"manual": False, "ranges": ["192.0.2.200-192.0.2.205"]}),
+    "lan": ("manual", {"manual": False, "ranges": ["192.0.2.205", *LAN]}),
     "system": ("fast_failover", {"fastFailover": False}),
     "routed": ("masquerade", {"masquerade": None}),
     "fast": ("manual", {"manual": False}),
@@ -406,7 +410,7 @@ def start_echo_server(user: User) -> None:
 
 def connect_to_new_service(user: User, number: int) -> socket.socket:
     """Exposes the pod `echo` on this address of the pool `lan`, counted from 0, and connects from outside."""
-    address = f"192.0.2.{200 + number}"
+    address = LAN[number]
     expose = f"kubectl expose pod echo --name=echo-{number} --type=LoadBalancer --port=7"
     user.run(f"{expose} --load-balancer-ip={address}")
     connect = partial(socket.create_connection, (address, 7), 5)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -31,6 +31,7 @@ from weaveipam.controller import unserved
 from weaveipam.controller.leader_election import LeaderElection
 from weaveipam.controller.log import Log
 from weaveipam.controller.pools.deletion import POOLS
+from weaveipam.kube.client import NODES as NODE_KIND
 from weaveipam.kube.client import Object
 from weaveipam.kube.discovery import LEASE, SLICES
 from weaveipam.kube.objects import condition_of
@@ -121,10 +122,20 @@ class World:
         """Makes a node announce an address that neither owns it nor has its allocation, and returns it."""
         lookup = await self.ask(f"/v1/cluster/lookup/{address}")
         node = min(set(NODES) - {lookup["owner"], lookup["found"][0]["node"]})
+        await self._cordon(set(NODES) - {node}, is_cordoned=True)
         for service in services:
+            # The affinity keeps the address from moving to its home later.
+            await self.rig.admin.patch(SERVICES, service, {"spec": {"sessionAffinity": "ClientIP"}}, TENANT)
             await self.start_endpoint(service, node)
         await self.describe(address, shows=f"Announced by: {node}")
+        holders = partial(self.cluster.holders, address)
+        await asyncio.to_thread(self.cluster.wait, lambda: holders() == [node], f"{node} holds {address}")
+        await self._cordon(set(NODES) - {node}, is_cordoned=False)
         return node
+
+    async def _cordon(self, names: Iterable[str], *, is_cordoned: bool) -> None:
+        for name in names:
+            await self.rig.admin.patch(NODE_KIND, name, {"spec": {"unschedulable": is_cordoned}})
 
 
 @contextmanager

@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import partial
 from typing import Any, TypeAlias
 
-from simulations.testbeds.hosts.announcing_cluster import OTHER_PORT, AnnouncingCluster
+from simulations.testbeds.hosts.announcing_cluster import OTHER_PORT, AnnouncingCluster, find_address
 from support.situations.base import (
     Finding,
     Situation,
@@ -26,9 +26,10 @@ from weaveipam.kube.service_status import SERVICES, Announced
 Change: TypeAlias = Callable[[AnnouncingCluster], AbstractContextManager[object]]
 
 NAMES = ("node-1", "node-2", "node-3")
-LAN, LAN6, DMZ, REMOTE = "172.30.0.200", "fd30::200", "203.0.113.200", "198.18.0.1"
+LAN, LAN6 = (find_address(start, NAMES, ordered=2) for start in ("172.30.0.200", "fd30::200"))
+DMZ, REMOTE = find_address("203.0.113.200", NAMES[1:]), "198.18.0.1"
 GATEWAY, CLIENT, CLIENT6 = "172.30.0.254", "172.30.0.100", "fd30::100"
-OUTSIDE, OUTSIDE6 = "198.51.100.32", "2001:db8::32"
+OUTSIDE, OUTSIDE6 = (find_address(start, NAMES) for start in ("198.51.100.32", "2001:db8::32"))
 KIND = "address-not-announced"
 
 

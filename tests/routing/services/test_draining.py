@@ -14,16 +14,15 @@ from weaveipam.routing.services.choice import Response
 from weaveipam.routing.services.draining import DRAINING_MIN_S, FIRST_READ_S, POLL_S
 from weaveipam.routing.services.messages import ReadConnections, SendReport
 
-ADDRESS = ip_address("10.0.0.200")
-
 
 class RecordingSegment(Segment):
-    """Three nodes, of which `a` has `ADDRESS`. It records the reports of `a`."""
+    """Three nodes, of which `a` has `address`. It records the reports of `a`."""
 
     def __init__(self) -> None:
         self.reports: list[NodeProfile] = []
         super().__init__("abc")
         self.host = self.hosts["a"]
+        self.address = self.addresses["a"]
 
     def report(self, name: str, request: SendReport) -> Response | None:
         if name == "a":
@@ -31,10 +30,10 @@ class RecordingSegment(Segment):
         return super().report(name, request)
 
     def move_away(self) -> None:
-        """Moves the address to `b`."""
+        """Moves the address to another node."""
         self.drain("a", "b")
         self.run(10)
-        assert self.holders("a") == "b"
+        assert self.holders("a") in {"b", "c"}
 
     def restart_routes(self, seconds: float) -> None:
         """Restarts the routes process of `a`, and records only the reports of the new process."""
@@ -53,10 +52,12 @@ def segment() -> RecordingSegment:
 def test_an_address_drains_without_a_gap_until_its_connections_close(segment: RecordingSegment) -> None:
     """Every report has the address as either held or draining."""
     segment.reports.clear()
-    segment.host.connections.add(ADDRESS)
+    segment.host.connections.add(segment.address)
     segment.move_away()
     segment.run(3 * DRAINING_MIN_S)
-    assert all((ADDRESS in it.local.held) != (ADDRESS in it.draining) for it in segment.reports)
+    assert all(
+        (segment.address in it.local.held) != (segment.address in it.draining) for it in segment.reports
+    )
 
     segment.host.connections.clear()
     segment.run(POLL_S + 1)
@@ -67,7 +68,7 @@ def test_an_address_without_connections_drains_for_the_minimum(segment: Recordin
     """Conntrack is read only at the start, and at the end of the minimum."""
     segment.move_away()
     segment.run(DRAINING_MIN_S - 10)
-    assert {ADDRESS} == segment.reports[-1].draining
+    assert {segment.address} == segment.reports[-1].draining
 
     segment.run(DRAINING_MIN_S)
     assert not segment.reports[-1].draining
@@ -76,25 +77,27 @@ def test_an_address_without_connections_drains_for_the_minimum(segment: Recordin
 
 def test_an_address_that_returns_stops_draining(segment: RecordingSegment) -> None:
     """An address is never both held and draining."""
-    segment.host.connections.add(ADDRESS)
+    segment.host.connections.add(segment.address)
     segment.move_away()
-    segment.cordoned.clear()
-    segment.drain("b", "a")
+    segment.cordoned = {"b", "c"}
+    segment.endpoints["a"] = "a"
     segment.run(10)
 
-    assert ADDRESS in segment.reports[-1].local.held
+    assert segment.address in segment.reports[-1].local.held
     assert not any(it.draining & it.local.held for it in segment.reports)
 
 
 def test_a_new_process_reports_the_draining_addresses_at_once(segment: RecordingSegment) -> None:
     """The first report waits for conntrack. A destination that is no Service's is dropped afterwards."""
-    segment.host.connections |= {ADDRESS, ip_address("10.96.0.1"), segment.host.address}
+    segment.host.connections |= {segment.address, ip_address("10.96.0.1"), segment.host.address}
     segment.move_away()
     segment.host.delays[ReadConnections] = 3
     segment.restart_routes(5)
 
-    assert all(ADDRESS in it.draining and segment.host.address not in it.draining for it in segment.reports)
-    assert {ADDRESS} == segment.reports[-1].draining
+    assert all(
+        segment.address in it.draining and segment.host.address not in it.draining for it in segment.reports
+    )
+    assert {segment.address} == segment.reports[-1].draining
 
 
 def test_an_error_ends_no_draining(segment: RecordingSegment) -> None:
@@ -102,7 +105,10 @@ def test_an_error_ends_no_draining(segment: RecordingSegment) -> None:
     segment.move_away()
     segment.host.conntrack = "fails"
     segment.run(2 * DRAINING_MIN_S)
-    assert (frozenset([ADDRESS]), False) == (segment.reports[-1].draining, segment.reports[-1].can_forward)
+    assert (frozenset([segment.address]), False) == (
+        segment.reports[-1].draining,
+        segment.reports[-1].can_forward,
+    )
 
     segment.host.conntrack = "works"
     segment.run(POLL_S + 1)
@@ -126,7 +132,10 @@ def test_a_kernel_that_cannot_list_connections_drains_for_the_minimum(segment: R
     segment.host.conntrack = "missing"
     segment.restart_routes(1)
     segment.move_away()
-    assert (frozenset([ADDRESS]), False) == (segment.reports[-1].draining, segment.reports[-1].can_forward)
+    assert (frozenset([segment.address]), False) == (
+        segment.reports[-1].draining,
+        segment.reports[-1].can_forward,
+    )
 
     segment.run(DRAINING_MIN_S)
     assert not segment.reports[-1].draining
@@ -134,7 +143,7 @@ def test_a_kernel_that_cannot_list_connections_drains_for_the_minimum(segment: R
 
 def test_an_address_without_a_service_stops_draining(segment: RecordingSegment) -> None:
     """Its connections do not matter."""
-    segment.host.connections.add(ADDRESS)
+    segment.host.connections.add(segment.address)
     segment.move_away()
     segment.change("a", addresses=[])
     segment.run(1)

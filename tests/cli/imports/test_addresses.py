@@ -12,6 +12,7 @@ import pytest
 
 from simulations.testbeds.hosts import forks
 from support.lone_daemon import lone_daemon
+from support.workbooks import xlsx
 from weaveipam.cli.imports.addresses import Outcome
 
 HOME = Path(__file__).parents[3]
@@ -204,6 +205,20 @@ def test_an_invalid_network_name_fails_for_each_address(place: Path, tmp_path: P
     assert "'a b' is not the name of a CNI network" == answer["addresses"][0]["detail"]
     assert 0 == run(place, "import", "host-local", str(directory), "--cni-network", "ab")[0]
     assert {"cni/ab/c1/eth0": ["10.32.0.7"]} == allocated(place)
+
+
+def test_a_hidden_sheet_with_other_hosts_needs_a_choice(place: Path, tmp_path: Path) -> None:
+    """Nothing is imported until then. An address that only a title has is named if a pool could use it."""
+    file, header = tmp_path / "plan.xlsx", ["IP", "Name"]
+    current = [["DNS", "10.32.0.53", "192.0.2.53"], header, ["10.32.0.5", "web"]]
+    file.write_bytes(xlsx({"2019": [header, ["10.32.0.6", "old"]], "Hosts": current}, hidden=["2019"]))
+
+    status, _, error = run(place, "import", "addresses", str(file))
+    assert (status, allocated(place), "--sheet" in error) == (1, {}, True)
+    status, _, error = run(place, "import", "addresses", str(file), "--sheet", "Hosts")
+    assert (status, allocated(place)) == (0, {"web": ["10.32.0.5"]})
+    assert f"stay free: 10.32.0.53 ({file}[Hosts]:1)." in error
+    assert "not a workbook" in imported(place, "10.32.0.7", "--sheet", "Hosts")[2]
 
 
 def test_a_large_list_needs_a_higher_limit(place: Path, tmp_path: Path) -> None:

@@ -246,7 +246,7 @@ def test_each_section_of_an_export_can_have_a_title() -> None:
 
 def test_an_address_among_title_rows_is_reported() -> None:
     """An address among the title rows is reported rather than skipped, because it may be in use."""
-    found = read_list(b"DMZ,\nGateway,10.0.0.17\nip,name\n10.0.0.20,a\n", "list")
+    found = read_list(b"DMZ,\nnas,10.0.0.17\nip,name\n10.0.0.20,a\n", "list")
 
     assert ["a"] == [entry.holder for entry in found.entries]
     assert [("list:2", True)] == [(fault.where, "above the header" in fault.detail) for fault in found.faults]
@@ -331,3 +331,43 @@ def test_a_free_row_is_skipped(header: str, used: str, free: str) -> None:
 def test_a_placeholder_is_no_name(text: str) -> None:
     """An address that may be in use is imported, but a status or placeholder never becomes its key."""
     assert [entry.holder for entry in read_list(text.encode(), "list").entries] == ["imported/10.0.0.2"]
+
+
+def summary(text: str) -> tuple[list[object], list[str], list[str]]:
+    """Returns the keys, the faults and the addresses that are only mentioned."""
+    found = read_list(text.encode(), "list")
+    mentioned = [format_address(*it.address) for it in found.mentions]
+    return [it.holder for it in found.entries], [it.where for it in found.faults], mentioned
+
+
+@pytest.mark.parametrize("separator", [",", ";", "\t"])
+@pytest.mark.parametrize("heading", ["Rack", "#", "Rack #", "#id"])
+@pytest.mark.parametrize("rack", ["#2", "# 2", "#A"])
+def test_a_hash_sign_in_the_first_column_is_data(separator: str, heading: str, rack: str) -> None:
+    """Neither the header nor the row is taken for a comment."""
+    text = f"{heading},IP,Name\nA1,10.0.0.1,a\n{rack},10.0.0.2,b\n".replace(",", separator)
+
+    assert summary(text) == (["a", "b"], [], [])
+
+
+@pytest.mark.parametrize(
+    ("text", "mentioned"),
+    [
+        ("# IP name\n10.0.0.1 a\n# 10.0.0.2 old\n#10.0.0.3 older", []),
+        ("ip,name\n10.0.0.1,a\n#10.0.0.2,old\n# see the wiki", ["10.0.0.2"]),
+        ("name,ip\na,10.0.0.1\n# old,10.0.0.2", ["10.0.0.2"]),
+        ("a,10.0.0.1\n#2,10.0.0.2", ["10.0.0.2"]),
+    ],
+)
+def test_only_a_plain_list_has_silent_comments(text: str, mentioned: list[str]) -> None:
+    """A row of a table that is commented out is reported with its address."""
+    assert summary(text) == (["a"], [], mentioned)
+
+
+@pytest.mark.parametrize("title", ["", "IP addresses\n"])
+def test_settings_above_the_header_are_ordinary(title: str) -> None:
+    """They hide no header, fail no import, and are reported. A host in the table may have such a name."""
+    settings = "Default gateway,10.0.0.1\nDNS 1,10.0.0.2\nDNS servers:,10.0.0.3,10.0.0.4\n"
+    table = "Name,IP\nNetwork\nrouter,10.0.0.1\n10.0.0.0/24 (servers)\nweb,10.0.0.9\n"
+
+    assert summary(title + settings + table) == (["router", "web"], [], [f"10.0.0.{n}" for n in range(1, 5)])

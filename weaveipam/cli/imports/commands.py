@@ -11,18 +11,17 @@ from typing import IO, TYPE_CHECKING, TypedDict, Unpack
 
 import click
 
-from weaveipam.cli.common import Failure, ask, common, failing_on, note
+from weaveipam.cli.common import Failure, ask, common, failing_on
 from weaveipam.cli.flags import combine_options
+from weaveipam.cli.imports import lists
 from weaveipam.cli.imports.addresses import ImportOptions, claim_all, show
 from weaveipam.cli.imports.cluster_import import finish_import, import_cluster
 from weaveipam.cli.imports.own_allocations import import_allocations, is_json
 from weaveipam.cli.imports.service_pools import create_pools, print_templates
-from weaveipam.cli.imports.workbooks import is_workbook, read_workbook
-from weaveipam.cli.output import StepCounter, with_progress
+from weaveipam.cli.imports.workbooks import is_workbook
+from weaveipam.cli.output import with_progress
 from weaveipam.client import api
-from weaveipam.core.protocol.wording import listed
 from weaveipam.integrations.migration import calico, hostlocal, metallb, whereabouts
-from weaveipam.integrations.migration.address_list import PREFIX, read_list
 from weaveipam.integrations.migration.entries import Findings, FormatError
 from weaveipam.integrations.migration.weave import read_weave
 from weaveipam.system.memory import available_bytes
@@ -34,6 +33,8 @@ FILE_MIB_MAX = 256
 """The size limit for the file of another IPAM. Weave Net needs a few hundred bytes per address."""
 LIST_MIB_DEFAULT = 64
 """The default size limit for a list of addresses, whose short lines need far more memory than disk space."""
+LIST_BYTES_PER_MIB = 10 << 20
+"""The memory for each MiB of a list until its rows are counted."""
 METALLB_MIB_MIN = 4
 """The size of MetalLB's objects that is accepted under any memory limit."""
 PARSED_BYTES_PER_MIB = 20 << 20
@@ -154,8 +155,17 @@ def from_weave(*, file: IO[bytes], cni_network: str, ifname: str, **options: Unp
 @imports.command("addresses")
 @click.argument("file", metavar="FILE", type=click.File("rb"))
 @_options
+@click.option(
+    "--sheet",
+    "sheets",
+    metavar="NAME",
+    multiple=True,
+    help="Import this sheet of a workbook. Can be repeated. Default: the visible lists of hosts.",
+)
 @_max_size(default=LIST_MIB_DEFAULT)
-def from_addresses(*, file: IO[bytes], max_size: int, **options: Unpack[_Options]) -> None:
+def from_addresses(
+    *, file: IO[bytes], sheets: Sequence[str], max_size: int, **options: Unpack[_Options]
+) -> None:
     """
     Import a list of addresses from a text, CSV or JSON file, or an Excel or OpenDocument workbook.
 
@@ -165,31 +175,17 @@ def from_addresses(*, file: IO[bytes], max_size: int, **options: Unpack[_Options
     are rows whose status or name says free, available or unused. The output of `weaveipam allocations -o
     json` is imported with its labels and sticky names. Use - as FILE for standard input.
     """
-    content = _read_all(file, max_size, "raise the limit with --max-size, or import the file in parts")
+    advice = "raise the limit with --max-size, or import the file in parts"
+    if (fitting := available_bytes() / LIST_BYTES_PER_MIB) < max_size:
+        max_size, advice = max(int(fitting), 1), lists.OUT_OF_MEMORY
+    content = _read_all(file, max_size, advice)
     import_options = ImportOptions(cni_network="", ifname="", **options)
+    if sheets and not is_workbook(content):
+        raise Failure(f"{file.name} is not a workbook, so it has no sheets. Remove --sheet")
     if is_json(content):
         import_allocations(content, file.name, import_options)
     else:
-        read = read_workbook if is_workbook(content) else read_list
-        findings = read(content, file.name, StepCounter("lines read").step)
-        _warn_of_doubtful_rows(findings)
-        _claim(findings, import_options)
-
-
-def _warn_of_doubtful_rows(findings: Findings) -> None:
-    """Warns of the rows that may be free although they are imported, or in use although they are skipped."""
-    keys = (str(entry.holder) for entry in findings.entries)
-    unnamed = [key.removeprefix(PREFIX) for key in keys if key.startswith(PREFIX)]
-    if unnamed:
-        note(
-            f"warning: these addresses have no name, so they get the key {PREFIX}ADDRESS: {listed(unnamed)}. "
-            "If they are unused, delete their rows or mark them as free"
-        )
-    if named := [row.addresses for row in findings.free if row.name]:
-        note(
-            "warning: these addresses have a name, but are skipped because they are marked as free: "
-            f"{listed(named)}. Correct their status if they are in use, or they may get a duplicate IP"
-        )
+        _claim(lists.read(content, file.name, sheets, max_size, import_options), import_options)
 
 
 _object_files = click.argument("files", metavar="[FILE]...", type=click.File("rb"), nargs=-1)

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 from ring.address import Family, Range, format_address, format_range, format_ranges, subtract, union
 from weaveipam.core.protocol.wording import nearest
-from weaveipam.integrations.migration.address_list import PREFIX
+from weaveipam.integrations.migration.address_cells import PREFIX
 from weaveipam.integrations.migration.calico_selectors import translate
 from weaveipam.integrations.migration.cluster import (
     Object,

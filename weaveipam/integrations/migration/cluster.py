@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from ring.address import Family, Range
 from weaveipam.core.protocol.wording import nearest
-from weaveipam.integrations.migration.address_list import read_address
+from weaveipam.integrations.migration.address_cells import read_address
 from weaveipam.integrations.migration.entries import Fault, FormatError, SourceEntry, quote_short
 from weaveipam.integrations.migration.fields import unknown_keys
 

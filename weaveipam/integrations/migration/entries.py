@@ -75,6 +75,14 @@ class FreeRow:
 
 
 @dataclass(frozen=True, slots=True)
+class Mention:
+    """An address in a row of a list that is not imported, such as a title or a row that is commented out."""
+
+    where: str
+    address: Address
+
+
+@dataclass(frozen=True, slots=True)
 class Findings:
     """The addresses in use that one file or directory lists, and the entries that could not be parsed."""
 
@@ -83,6 +91,7 @@ class Findings:
     facts: Mapping[str, str] = field(default_factory=dict)
     """Additional information that helps to set up the new cluster, as messages keyed by topic."""
     free: tuple[FreeRow, ...] = ()
+    mentions: tuple[Mention, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

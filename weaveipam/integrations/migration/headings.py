@@ -36,6 +36,12 @@ _FREE_ANSWERS = {
 """The headings that ask a question, with the answers that mark an address as free."""
 _NO_NAME = re.compile(r"[\s?._\u2013\u2014-]*|#?n/a|none|null|unknown", re.IGNORECASE)
 """Matches a cell that is empty, or has a placeholder such as `-`."""
+_SETTING = re.compile(
+    r"[\W_]*(?:[a-z]+[ -]){0,2}?[a-z]*?"
+    r"(?:gateway|gw|router|dns|name ?server|ntp|dhcp|wins|mask|broadcast|network|subnet|vlan|range)",
+    re.IGNORECASE,
+)
+"""Matches the start of a label that describes a network, such as `Default gateway`."""
 
 
 class Columns(NamedTuple):
@@ -58,6 +64,12 @@ class Columns(NamedTuple):
         read = (*self.used, self.state)
         return [name for index, name in enumerate(self.names) if name and index not in read]
 
+    @property
+    def is_key_first(self) -> bool:
+        """Whether the key's column comes before all address columns."""
+        key = self.key
+        return key is not None and all(key < index for index in self.addresses)
+
     def says_free(self, cells: Sequence[str], key: str) -> bool:
         """Returns whether a row marks its address as free. Its state outranks its name and other cells."""
         state = "" if self.state is None else "".join(cells[self.state : self.state + 1])
@@ -70,6 +82,11 @@ class Columns(NamedTuple):
         """Returns the name in a key cell. In a two-column table, that cell can hold a state instead."""
         is_answer = self.key == self.state and key.lower() in (*_YES, *_NO)
         return "" if is_answer else name_in(key)
+
+
+def is_network_setting(text: str) -> bool:
+    """Returns whether a row or heading is about the network, such as its gateway, and not about a host."""
+    return _SETTING.match(text[:80]) is not None
 
 
 def is_free_word(cell: str) -> bool:

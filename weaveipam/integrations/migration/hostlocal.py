@@ -17,7 +17,7 @@ import re
 from collections.abc import Iterable
 
 from ring.address import format_address, parse_address
-from weaveipam.integrations.migration.address_list import PREFIX
+from weaveipam.integrations.migration.address_cells import PREFIX
 from weaveipam.integrations.migration.entries import Attachment, Fault, Findings, SourceEntry, quote_short
 
 FILE_BYTES_MAX = 4096

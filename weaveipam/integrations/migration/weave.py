@@ -22,7 +22,7 @@ from typing import Any, TypeVar
 from ring.address import Family, Range, format_range, parse_address, parse_range
 from weaveipam.core.protocol.text import decode_text
 from weaveipam.integrations.migration import bolt, gob
-from weaveipam.integrations.migration.address_list import PREFIX, read_address
+from weaveipam.integrations.migration.address_cells import PREFIX, read_address
 from weaveipam.integrations.migration.entries import (
     Attachment,
     Fault,

@@ -56,22 +56,22 @@ def test_an_address_drains_without_a_gap_until_its_connections_close(segment: Re
     segment.move_away()
     segment.run(3 * DRAINING_MIN_S)
     assert all(
-        (segment.address in it.local.held) != (segment.address in it.draining) for it in segment.reports
+        (segment.address in it.local.held) != (segment.address in it.local.draining) for it in segment.reports
     )
 
     segment.host.connections.clear()
     segment.run(POLL_S + 1)
-    assert not segment.reports[-1].draining
+    assert not segment.reports[-1].local.draining
 
 
 def test_an_address_without_connections_drains_for_the_minimum(segment: RecordingSegment) -> None:
     """Conntrack is read only at the start, and at the end of the minimum."""
     segment.move_away()
     segment.run(DRAINING_MIN_S - 10)
-    assert {segment.address} == segment.reports[-1].draining
+    assert {segment.address} == segment.reports[-1].local.draining
 
     segment.run(DRAINING_MIN_S)
-    assert not segment.reports[-1].draining
+    assert not segment.reports[-1].local.draining
     assert 2 == segment.host.counts[ReadConnections]
 
 
@@ -84,7 +84,7 @@ def test_an_address_that_returns_stops_draining(segment: RecordingSegment) -> No
     segment.run(10)
 
     assert segment.address in segment.reports[-1].local.held
-    assert not any(it.draining & it.local.held for it in segment.reports)
+    assert not any(it.local.draining & it.local.held for it in segment.reports)
 
 
 def test_a_new_process_reports_the_draining_addresses_at_once(segment: RecordingSegment) -> None:
@@ -95,9 +95,10 @@ def test_a_new_process_reports_the_draining_addresses_at_once(segment: Recording
     segment.restart_routes(5)
 
     assert all(
-        segment.address in it.draining and segment.host.address not in it.draining for it in segment.reports
+        segment.address in it.local.draining and segment.host.address not in it.local.draining
+        for it in segment.reports
     )
-    assert {segment.address} == segment.reports[-1].draining
+    assert {segment.address} == segment.reports[-1].local.draining
 
 
 def test_an_error_ends_no_draining(segment: RecordingSegment) -> None:
@@ -106,13 +107,13 @@ def test_an_error_ends_no_draining(segment: RecordingSegment) -> None:
     segment.host.conntrack = "fails"
     segment.run(2 * DRAINING_MIN_S)
     assert (frozenset([segment.address]), False) == (
-        segment.reports[-1].draining,
+        segment.reports[-1].local.draining,
         segment.reports[-1].can_forward,
     )
 
     segment.host.conntrack = "works"
     segment.run(POLL_S + 1)
-    assert (frozenset(), True) == (segment.reports[-1].draining, segment.reports[-1].can_forward)
+    assert (frozenset(), True) == (segment.reports[-1].local.draining, segment.reports[-1].can_forward)
 
 
 def test_errors_delay_the_first_report_only_briefly(segment: RecordingSegment) -> None:
@@ -133,12 +134,12 @@ def test_a_kernel_that_cannot_list_connections_drains_for_the_minimum(segment: R
     segment.restart_routes(1)
     segment.move_away()
     assert (frozenset([segment.address]), False) == (
-        segment.reports[-1].draining,
+        segment.reports[-1].local.draining,
         segment.reports[-1].can_forward,
     )
 
     segment.run(DRAINING_MIN_S)
-    assert not segment.reports[-1].draining
+    assert not segment.reports[-1].local.draining
 
 
 def test_an_address_without_a_service_stops_draining(segment: RecordingSegment) -> None:
@@ -148,7 +149,7 @@ def test_an_address_without_a_service_stops_draining(segment: RecordingSegment) 
     segment.change("a", addresses=[])
     segment.run(1)
 
-    assert not segment.reports[-1].draining
+    assert not segment.reports[-1].local.draining
 
 
 @pytest.mark.parametrize("device", ["cilium_host", "bpfin.cali", IPVS_DEVICE])

@@ -94,6 +94,8 @@ class LocalReport(NamedTuple):
 
     held: frozenset[Address] = frozenset()
     """The layer 2 addresses that the node holds."""
+    draining: frozenset[Address] = frozenset()
+    """The layer 2 addresses that the node has given up, while it may still serve connections to them."""
     evidence: tuple[Fault, ...] = ()
     """The faults that the host shows, which the daemon has yet to confirm."""
     observed: Mapping[str, bool] = {}
@@ -157,10 +159,8 @@ class NodeProfile(NamedTuple):
     """Why the node is unfit. None until the daemon has judged it, which differs from an empty verdict."""
     prerequisites: tuple[str, ...] = ()
     """The prerequisites for serving addresses that the node has now (see `fitness`)."""
-    draining: frozenset[Address] = frozenset()
-    """The layer 2 addresses that the node has given up, while it may still serve connections to them."""
     drain_ranks: Mapping[str, int] = {}
-    """The published form of `draining`. The node that has given up an address last has the highest rank."""
+    """The published form of `local.draining`. The node that gave up an address last has the highest rank."""
     can_forward: bool = False
     """Whether the node can keep TCP connections open when an address moves to it or away from it."""
     offered: str | None = None
@@ -188,7 +188,7 @@ def profile_to_document(profile: NodeProfile) -> dict[str, Any]:
     document = values | {
         **{key: list(map(str, values[key])) for key in ("gateways", *_PROBED, *_HEARD)},
         "held": sorted(map(str, profile.local.held)),
-        "draining": sorted(map(str, profile.draining)),
+        "draining": sorted(map(str, profile.local.draining)),
         "links": list(map(_format_link, profile.links)),
         # COMPAT(0.12.0, running): that release reads a MAC address only if it is wrapped in a list.
         "conflicts": {str(address): [hardware] for address, hardware in profile.conflicts.items()},
@@ -229,7 +229,6 @@ def profile_from_document(document: Any) -> NodeProfile:
             bond_ports=tuple(_require_type(str, hardware) for hardware in values["bond_ports"]),
             faults=None if values["faults"] is None else tuple(map(_parse_fault, values["faults"])),
             prerequisites=tuple(_require_type(str, name) for name in values["prerequisites"]),
-            draining=frozenset(map(_parse_address, values["draining"])),
             can_forward=_require_type(bool, values["can_forward"]),
             offered=values["offered"] and str(_parse_address(values["offered"])),
             drain_ranks=_parse_terms(values["drain_ranks"]) or {},
@@ -240,6 +239,7 @@ def profile_from_document(document: Any) -> NodeProfile:
             ),
             local=LocalReport(
                 held=frozenset(map(_parse_address, values["held"])),
+                draining=frozenset(map(_parse_address, values["draining"])),
                 evidence=tuple(map(_parse_fault, values["evidence"])),
                 observed={name: _require_type(bool, has) for name, has in values["observed"].items()},
                 isolated=tuple(_require_type(str, name) for name in values["isolated"]),
@@ -322,7 +322,6 @@ def encode_profile(profile: NodeProfile, bytes_max: int) -> bytes:
     """
     published = profile._replace(
         local=LocalReport(),
-        draining=frozenset(),
         conflicts=dict(islice(profile.conflicts.items(), CONFLICTS_MAX)),
         failures=dict(islice(profile.failures.items(), CONFLICTS_MAX)),
     )

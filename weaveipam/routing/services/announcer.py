@@ -254,12 +254,12 @@ class Announcer:
             probe_results=self._nodes.results,
             local=self._nodes.local._replace(
                 held=frozenset(self.holdings.texts),
+                draining=self._draining.addresses,
                 isolated=self._nodes.local.isolated + self.host.interrupted,
                 evidence=self._evidence.faults,
                 observed=self._evidence.observed,
             ),
             bond_ports=self.host.bond_ports,
-            draining=self._draining.addresses,
             can_forward=self._draining.can_read
             and self._forwarding.is_confirmed
             and self._evidence.sources.passes,

@@ -43,7 +43,7 @@ class Draining:
 
     @property
     def addresses(self) -> frozenset[Address]:
-        """See `NodeProfile.draining`."""
+        """See `LocalReport.draining`."""
         return frozenset(self._until)
 
     @property

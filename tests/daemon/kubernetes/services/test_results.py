@@ -152,8 +152,11 @@ def change_holdings(world: World, rng: Random) -> None:
         {"conflicts": {ip_address(address): f"mac {rng.choice([*NAMES, 'printer'])}"}},
         {"failures": {ip_address(address): "broken"}},
         {"conflicts": {}, "failures": {}},
-        {"drain_ranks": {address: rng.randrange(3)}, "draining": frozenset([ip_address(address)])},
-        {"drain_ranks": {}, "draining": frozenset(), "offered": rng.choice([None, *(node.terms or ())])},
+        {
+            "drain_ranks": {address: rng.randrange(3)},
+            "local": LocalReport(draining=frozenset([ip_address(address)])),
+        },
+        {"drain_ranks": {}, "local": LocalReport(), "offered": rng.choice([None, *(node.terms or ())])},
     ]
     world.profiles[name] = node._replace(**rng.choice(changes))
 

@@ -659,10 +659,9 @@ def _without_holdings(node: NodeProfile) -> NodeProfile:
         terms=None if node.terms is None else {},
         conflicts={},
         failures={},
-        draining=frozenset(),
         drain_ranks={},
         offered=None,
-        local=node.local._replace(held=frozenset()),
+        local=node.local._replace(held=frozenset(), draining=frozenset()),
         is_holding=node.is_holding and not node.is_ready,  # it matters only while the pod is replaced
     )
 

@@ -392,7 +392,7 @@ class ElectionStateMachine:
         terms = self._update_terms(own, has_report=inputs.report is not None)
         if inputs.report is not None:
             ranks = self.results.election.chains.advance_ranks(
-                self.forwarded, [*map(str, own.draining)], terms
+                self.forwarded, [*map(str, own.local.draining)], terms
             )
             self.forwarded = self.forwarded._replace(ranks=ranks)
         own = own._replace(

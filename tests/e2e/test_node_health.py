@@ -19,6 +19,8 @@ from simulations.testbeds.hosts.rollout import kube_proxy
 from simulations.testbeds.kubernetes.programs import find
 from support.api_servers import empty_api_server
 from support.situations.base import namespace_of, run
+from weaveipam.core.protocol.fitness import PROXY_RULES
+from weaveipam.daemon.kubernetes.services.snapshot import PREREQUISITES_FILE, read_prerequisites
 from weaveipam.kube.discovery import SLICES
 from weaveipam.kube.service_status import Announced
 
@@ -159,6 +161,9 @@ def test_lost_rules(cluster: AnnouncingCluster, kubeconfig: Path) -> None:
         cluster.wait_for_profiles()
         add_served(cluster, "web", ADDRESS)
         wait_for_checks(cluster)
+        # A node can miss only the rules that it has seen, and it reads them less often than it checks.
+        file = cluster.daemons[FIRST].plan.directory / "data" / PREREQUISITES_FILE
+        cluster.wait(lambda: read_prerequisites(file).get(PROXY_RULES[4]), "the node has seen the rules")
 
         run(cluster, FIRST, "iptables -t nat -F")
 

@@ -47,6 +47,7 @@ from simulations.simulator.workloads.clients import ClientBehaviour
 from simulations.simulator.workloads.cluster_keys import NameClients
 from simulations.simulator.workloads.histories import HistoryQueries
 from simulations.simulator.workloads.inspections import NetworkChecks
+from simulations.simulator.workloads.searches import Searches
 from simulations.simulator.world.machine import Machine, NodeError
 from simulations.simulator.world.views import is_ready, members_of
 from simulations.simulator.world.world import Layout, World
@@ -83,6 +84,8 @@ Otherwise the daemons create that pool when it is first needed.
 """
 STICKY_CLIENT_CHANCE = 0.3
 """The probability that a client uses a name, in a run with sticky names."""
+SEARCH_CHANCE = 0.1
+"""The probability that operators search for text, and request reports on single pools, during a run."""
 INSPECTION_CHANCE = 0.1
 """The probability that a run has network checks. It has history queries with the same probability."""
 GATEWAY_RUN_CHANCE, GATEWAY_CLIENT_CHANCE = 0.2, 0.3
@@ -328,6 +331,19 @@ def _run_swarm(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedSta
     }
 
 
+def _start_operators(stage: SimulatedStage, seed: str) -> None:
+    """Starts, each in some runs, the operators who check the network, query the history, and search."""
+    until, report_violation = stage.world.now + stage.seconds, partial(stage.claim, held=False)
+    if Random(f"{seed}/inspected").random() < INSPECTION_CHANCE:
+        inspectors = NetworkChecks(stage.clients, Random(f"{seed}/inspectors"))
+        inspectors.start()
+        stage.world.timeline.after(stage.seconds, inspectors.stop)
+    if Random(f"{seed}/investigated").random() < INSPECTION_CHANCE:
+        HistoryQueries(stage.clients, Random(f"{seed}/history"), until, report_violation).start()
+    if (searcher := Random(f"{seed}/searches")).random() < SEARCH_CHANCE:
+        Searches(stage.clients, searcher, until, report_violation).start()
+
+
 def _play_swarm(
     stage: SimulatedStage,
     seed: str,
@@ -358,15 +374,7 @@ def _play_swarm(
         name_clients.start()
         world.timeline.after(stage.seconds, name_clients.stop)
         choices["keys"] = "cluster-wide keys, remote releases and shared addresses"
-    if Random(f"{seed}/inspected").random() < INSPECTION_CHANCE:
-        inspectors = NetworkChecks(stage.clients, Random(f"{seed}/inspectors"))
-        inspectors.start()
-        world.timeline.after(stage.seconds, inspectors.stop)
-    if Random(f"{seed}/investigated").random() < INSPECTION_CHANCE:
-        report_violation = partial(stage.claim, held=False)
-        HistoryQueries(
-            stage.clients, Random(f"{seed}/history"), world.now + stage.seconds, report_violation
-        ).start()
+    _start_operators(stage, seed)
     stage.run(stage.seconds)
     may_have_core = (plan.faults is None or CORE in plan.faults) and BLOCKING_FAULTS.isdisjoint(fault_names)
     core = _choose_core(stage, Random(f"{seed}/core")) if may_have_core else None

@@ -94,7 +94,7 @@ async def _fetch_allocations(ask: Ask, request: GetAllocations) -> Response:
                 part.expires_in_s or (None,) * len(part.allocations) for part in pages
             )
             return replace(page, allocations=tuple(allocations), expires_in_s=tuple(left_s))
-        request = replace(request, after=(page.allocations[-1].network, page.allocations[-1].key))
+        request = replace(request, after=page.cursor)
         await yield_to_clients()
     return page
 

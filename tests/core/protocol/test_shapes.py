@@ -9,7 +9,7 @@ from typing import Any, get_args, get_origin, get_type_hints
 from weaveipam.core.protocol.codec import _MESSAGES
 from weaveipam.core.protocol.fields import encoded_fields
 
-SHAPES = "00c36e028ec0e856"
+SHAPES = "876bed4d399fa907"
 """
 The digest of the messages' shapes.
 

@@ -129,3 +129,10 @@ async def test_long_parameters_are_refused(client: aiohttp.ClientSession, name: 
     document = await ask(client, f"allocations?{name}={'x' * 5000}")
 
     assert (document["type"], document["detail"].partition(":")[0]) == ("invalid", name)
+
+
+async def test_a_search_filters_for_members_that_ignore_it(client: aiohttp.ClientSession) -> None:
+    """The members of 0.13.0 send all their allocations, like the double."""
+    document = await ask(client, "allocations?search=FIR")
+
+    assert ["first"] == [allocation["key"] for allocation in document["allocations"]]

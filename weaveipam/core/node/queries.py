@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
+from ring.address import Range
 from ring.ring import Peer
 from weaveipam import __version__
 from weaveipam.core.decisions.absences import pending_reclaims
@@ -23,7 +24,7 @@ from weaveipam.core.gossip.versions import Versions
 from weaveipam.core.node.join import Joiner
 from weaveipam.core.node.splits import Splits
 from weaveipam.core.node.startup import Startup
-from weaveipam.core.protocol.decisions import REMOVED_MAX
+from weaveipam.core.protocol.decisions import REMOVED_MAX, RingRanges
 from weaveipam.core.protocol.findings import DISK_UNCONFIRMED, NOT_READY, Problem, without_symptoms
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Query, Reason, Refusal, Response
@@ -140,9 +141,7 @@ class Queries:
             case GetLeaveProgress():
                 return self._leave_progress(now)
             case GetPools():
-                return PoolList(
-                    views.pool_uses(self._local, self._reachable(), self._pools(query.page, query.only))
-                )
+                return self._list_pools(query)
             case GetServicePools():
                 labels = tuple(sorted(self._local.node_labels.items()))
                 pools = (self._local.pools[name] for name in sorted(self._local.pools.for_services))
@@ -187,6 +186,15 @@ class Queries:
         if number < query.number:
             return Refusal(Reason.NOT_READY, f"{self._me.name} has not applied decision {query.number} yet")
         return self._local.service_guard.pledge(self._local.pools, number)
+
+    def _list_pools(self, query: GetPools) -> PoolList:
+        pools, names = self._local.pools, self._pools(query.page, query.only)
+        if query.containing is not None and names is not None:
+            family, address = query.containing
+            ranges = (Range(address, address + 1),)
+            spans = (RingRanges(ring, ranges) for ring in pools.rings() if ring.family is family)
+            names = [*{*names, *(pool.name for pool in pools.overlapping(spans))}]
+        return PoolList(views.pool_uses(self._local, self._reachable(), names))
 
     def _networks(self, only: str | None) -> Networks:
         config = self._decisions.acceptor.state.config
@@ -386,8 +394,8 @@ class Queries:
         """Returns the names of the pools that a query covers, or None for all pools."""
         return only if page is None else self._local.pools.page(page.after, page.limit)[0]
 
-    def _check(self, now: float, page: PoolPage | None = None) -> Check:
-        """Collects all problems that this daemon can detect. `page` limits the pools that are audited."""
+    def _check(self, now: float, page: PoolPage | None = None, only: Sequence[str] | None = None) -> Check:
+        """Collects all problems that this daemon can detect. `page` or `only` limits the audited pools."""
         state, why = self._state(now)
         problems = [] if state == "ready" else [Problem(NOT_READY, f"{state}: {why}")]
         if state == "ready":
@@ -395,7 +403,7 @@ class Queries:
             problems += self._advisor().problems(unreachable_owners(self._local, self._reachable()))
         if state == "ready" and not self._local.readiness.voting:
             problems.append(Problem("not-voting", self._why_no_vote(now)))
-        problems += (*audit(self._local, page), *self._known_problems(now))
+        problems += (*audit(self._local, page, only), *self._known_problems(now))
         return Check(tuple(without_symptoms(problems, problems)))
 
     def _known_problems(self, now: float) -> tuple[Problem, ...]:
@@ -420,12 +428,15 @@ class Queries:
     def _report(self, query: GetReport, now: float) -> MemberReport:
         state, why = self._state(now)
         keys = sorted(self._security.show(()).keys, key=lambda key: not key.used)
-        page, pools = query.page, self._pools(query.page)
+        page, only = query.page, None
+        if query.pools is not None:
+            page, only = None, [name for name in dict.fromkeys(query.pools) if name in self._local.pools]
+        pools = self._pools(page, only)
         problems: Sequence[Problem] = ()
         if query.check:
             # Problems that concern no pool are reported only with the first page.
             is_later_page = page is not None and page.after
-            problems = audit(self._local, page) if is_later_page else self._check(now, page).problems
+            problems = audit(self._local, page) if is_later_page else self._check(now, page, only).problems
         return MemberReport(
             version=__version__,
             state=state,

@@ -201,6 +201,12 @@ _CLAIM_KEY = re.compile(
 """Matches the keys of machine claims, of the claims of network instances, and of IPAMClaims."""
 
 
+def claim_of_key(key: str) -> str:
+    """Returns the claim that a key belongs to, as `NAMESPACE/NAME`, or "" for any other key."""
+    match = _CLAIM_KEY.fullmatch(key)
+    return match["name"] if match else ""
+
+
 def user_of(key: str, labels: Mapping[str, str]) -> User:
     """
     Returns what uses an allocation. Of the Services that share one, this is the first that had it.
@@ -212,8 +218,8 @@ def user_of(key: str, labels: Mapping[str, str]) -> User:
         return User("pod" if "namespace" in labels and "pod" in labels else "container", name)
     if "namespace" in labels and "service" in labels:
         return User("service", f"{labels['namespace']}/{labels['service']}")
-    if claim := _CLAIM_KEY.fullmatch(key):
-        return User("claim", claim["name"])
+    if claim := claim_of_key(key):
+        return User("claim", claim)
     return User("key", key)
 
 

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from bisect import bisect_right
 from collections.abc import Iterable, Iterator
+from itertools import islice, takewhile
 
+from ring.address import Range
 from ring.ring import Peer
 from weaveipam.core.protocol.name_pools import is_name_pool
 from weaveipam.core.protocol.requests import Reason, Refusal
@@ -15,14 +16,17 @@ from weaveipam.core.protocol.requests.history import (
     HistoryEntry,
     search_terms,
 )
+from weaveipam.core.protocol.search import text_filter
 from weaveipam.core.protocol.values import Allocation, RingId
 from weaveipam.core.protocol.wording import did_you_mean
 from weaveipam.core.requests.pool_choice import LIST_POOLS_HINT
-from weaveipam.core.state.allocation_table import AllocationTable
+from weaveipam.core.state.allocation_table import SORTED_MAX, AllocationTable
 from weaveipam.core.state.local_state import LocalState
 
 PAGE_BYTES = 1 << 20
 """The total length of keys and labels after which a page ends, even if it has not reached its limit."""
+SEARCHED_MAX = 10_000
+"""The most allocations that are searched for a text on one page, which takes about 10 ms."""
 
 
 class AllocationLister:
@@ -30,13 +34,6 @@ class AllocationLister:
 
     def __init__(self, local: LocalState) -> None:
         self._local = local
-        self._sorted_keys: dict[str, list[str]] = {}
-        """
-        The sorted keys of each network, as of the first page of a listing.
-
-        With this snapshot, the cost of a page depends only on its length. In return, later pages may omit
-        allocations that were made after the first page.
-        """
 
     def respond(self, query: GetAllocations, now: float) -> Allocations | Refusal:
         """Returns one page of matching allocations, or all of them if the query has no limit."""
@@ -47,27 +44,35 @@ class AllocationLister:
             return Refusal(
                 Reason.NO_SUCH_POOL, f"there is no pool {query.pool}.{suggestion} {LIST_POOLS_HINT}"
             )
-        matches = (held for held in self._candidates(query) if _matches(held, query))
-        page, has_more = (tuple(matches), False) if query.limit is None else _take_page(matches, query.limit)
+        candidates, searched_to = self._candidates(query), None
+        if query.text and query.limit is not None:
+            candidates = [*islice(candidates, SEARCHED_MAX)]
+            searched_to = _sort_key(candidates[-1]) if len(candidates) == SEARCHED_MAX else None
+        matches = _filter(candidates, query)
+        page, is_full = (tuple(matches), False) if query.limit is None else _take_page(matches, query.limit)
         expirations = self._local.allocations.expirations
         left_s = tuple(expirations.left_s(allocation, now) for allocation in page) if expirations else ()
-        return Allocations(page, left_s, has_more, self._other_holders(query))
+        has_more = is_full or searched_to is not None
+        return Allocations(
+            page, left_s, has_more, self._other_holders(query), None if is_full else searched_to
+        )
 
     def _candidates(self, query: GetAllocations) -> Iterable[Allocation]:
         """Returns the allocations that may match a query, sorted by network and key."""
         allocations = self._local.allocations
         if query.place is not None:
-            candidates = allocations.within(*query.place)
+            ring, addresses = query.place
+            if addresses.size > SORTED_MAX and allocations.count_starting_in(ring, addresses) > SORTED_MAX:
+                return (it for it in self._ascending(query, ring.network) if _overlaps(it, ring, addresses))
+            candidates = allocations.within(ring, addresses)
         elif query.key is not None:
             networks = allocations.networks() if query.network is None else (query.network,)
             candidates = [
                 allocation for network in networks if (allocation := allocations.get(network, query.key))
             ]
             candidates = candidates or self._allocations_of_pod(query.key, query.network)
-        elif query.labels:
-            candidates = allocations.with_labels(query.labels, query.network)
         else:
-            return self._allocations_after(query)
+            return self._ascending(query, query.network)
         return sorted(
             (allocation for allocation in candidates if _sort_key(allocation) > (query.after or ("", ""))),
             key=_sort_key,
@@ -80,21 +85,18 @@ class AllocationLister:
             return []
         return self._local.allocations.with_labels((("pod", pod), ("namespace", namespace)), network)
 
-    def _allocations_after(self, query: GetAllocations) -> Iterator[Allocation]:
-        """Yields all allocations that follow the last allocation of the previous page."""
+    def _ascending(self, query: GetAllocations, only_network: str | None) -> Iterator[Allocation]:
+        """Yields the candidates that follow the previous page, in one network or in all."""
         allocations = self._local.allocations
-        if query.after is None or not self._sorted_keys:
-            self._sorted_keys = allocations.keys()
         first_network, last_key = query.after or ("", "")
-        for network, keys in self._sorted_keys.items():
-            if network < first_network or query.network not in {None, network}:
+        for network in allocations.networks() if only_network is None else (only_network,):
+            if network < first_network:
                 continue
-            start = bisect_right(keys, last_key) if network == first_network else 0
-            for index in range(start, len(keys)):
-                allocation = allocations.get(network, keys[index])
-                if allocation is not None:
-                    yield allocation
-        self._sorted_keys = {}  # the listing is complete, so free the snapshot
+            successor = f"{last_key}\0" if network == first_network else ""
+            listed = allocations.ascending(network, max(successor, query.prefix), query.labels, query.pool)
+            yield from (
+                takewhile(lambda it: it.key.startswith(query.prefix), listed) if query.prefix else listed
+            )
 
     def _other_holders(self, query: GetAllocations) -> tuple[Peer, ...]:
         """Returns the other members that own or use the addresses in a query."""
@@ -124,15 +126,9 @@ def present_entries(allocations: AllocationTable, query: GetHistory) -> tuple[Hi
 
 
 def _search_by_name(allocations: AllocationTable, name: str) -> list[Allocation]:
-    """Returns the allocations of a user, possibly with duplicates. Scans all of them."""
-    candidates = allocations.with_labels((), None)
-    if name != DOCKER_DYNAMIC:
-        values = {name, name.partition("/")[2]}
-        # Filter by label values and keys first, because that is much faster than `search_terms`.
-        candidates = [
-            *(allocation for allocation in candidates for _, text in allocation.labels if text in values),
-            *(allocation for allocation in candidates if allocation.key.endswith(name)),
-        ]
+    """Returns the allocations of a user, possibly with duplicates."""
+    is_dynamic = name == DOCKER_DYNAMIC
+    candidates = [*allocations.of_user(name), *(allocations.starting_with(None, name) if is_dynamic else ())]
     return [allocation for allocation in candidates if name in search_terms(allocation)]
 
 
@@ -152,7 +148,16 @@ def _sort_key(allocation: Allocation) -> tuple[str, str]:
     return allocation.network, allocation.key
 
 
-def _matches(allocation: Allocation, query: GetAllocations) -> bool:
-    if query.pool is not None and all(address.pool != query.pool for address in allocation.addresses):
-        return False
-    return not query.labels or set(query.labels) <= set(allocation.labels)
+def _overlaps(allocation: Allocation, ring: RingId, addresses: Range) -> bool:
+    return any(it.family is ring.family and it.range.meet(addresses) for it in allocation.addresses)
+
+
+def _filter(candidates: Iterable[Allocation], query: GetAllocations) -> Iterable[Allocation]:
+    """Applies the filters that the choice of candidates does not guarantee."""
+    if query.pool is not None:
+        candidates = (it for it in candidates if any(address.pool == query.pool for address in it.addresses))
+    if labels := set(query.labels):
+        candidates = (it for it in candidates if labels.issubset(it.labels))
+    if query.prefix:
+        candidates = (it for it in candidates if it.key.startswith(query.prefix))
+    return filter(text_filter(query.text), candidates) if query.text else candidates

@@ -1,5 +1,5 @@
 """
-This daemon's allocations, indexed by key and by address.
+This daemon's allocations, indexed by key and by address, and through `key_index` by label and pool.
 
 The table knows nothing about ownership or free addresses. `LocalState` keeps it consistent with the free
 space.
@@ -14,6 +14,7 @@ from bisect import bisect_left, bisect_right, insort
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
+from itertools import takewhile
 from typing import TypeAlias
 
 from ring.address import Range, meeting, union
@@ -27,6 +28,7 @@ from weaveipam.core.protocol.requests.allocation import Collect
 from weaveipam.core.protocol.requests.history import Ending, Transition
 from weaveipam.core.protocol.values import MANAGED_BY_SERVICES, Allocation, Loan, RingId, by_ring
 from weaveipam.core.state.expiry import Expirations
+from weaveipam.core.state.key_index import USER_LABELS, KeyIndex
 from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.receipts import Receipts
 from weaveipam.core.state.replicas import is_name_place, is_replicated, record_place
@@ -36,6 +38,9 @@ PlaceQueue: TypeAlias = dict[Place, Token | None]
 
 EXPIRED_MAX = 1024
 """The most allocations that expire in one call, so that clients are served between batches."""
+
+SORTED_MAX = 2000
+"""The most matches that are sorted for each page of a listing. With more, a scan of all keys is quicker."""
 
 _ring = lru_cache(RingId)
 """
@@ -49,12 +54,14 @@ class AllocationTable:
     def __init__(self) -> None:
         self._by_key: dict[str, dict[str, Allocation]] = {}
         """The allocations by network, then by key."""
+        self._indexes: dict[str, KeyIndex] = {}
+        """The secondary indexes, for each network in `_by_key`."""
         self._by_start: dict[RingId, dict[int, Allocation]] = {}
         """The allocations by ring, then by the first address of each of their ranges."""
         self._block_starts: dict[RingId, list[int]] = {}
         """The sorted first addresses of the allocated ranges that have more than one address, by ring."""
         self._sorted: dict[RingId, list[int]] = {}
-        """A cache of the sorted keys of `_by_start`. Any change in a ring deletes that ring's entry."""
+        """The sorted keys of `_by_start`. A ring's entry is built on first use, and then kept current."""
         self.expirations = Expirations()
         """The expiry timers of allocations with a `ttl`."""
         self.boots: dict[tuple[str, str], str] = {}
@@ -110,21 +117,53 @@ class AllocationTable:
         """Returns the sorted names of the networks that have allocations."""
         return sorted(self._by_key)
 
-    def keys(self) -> dict[str, list[str]]:
-        """Returns the sorted keys of each network, with the networks sorted too. Takes O(n log n) time."""
-        return {network: sorted(by_key) for network, by_key in sorted(self._by_key.items())}
-
     def with_labels(self, labels: Iterable[tuple[str, str]], network: str | None) -> list[Allocation]:
         """
         Returns the allocations that have all the given labels, in no particular order.
 
-        If `network` is None, all networks are searched. Takes O(n) time.
+        If `network` is None, all networks are searched. Takes O(n) time unless a label is indexed.
         """
-        tables = self._by_key.values() if network is None else (self._by_key.get(network, {}),)
-        matches = [allocation for by_key in tables for allocation in by_key.values()]
+        labels = tuple(labels)
+        networks = self._indexes.keys() if network is None else self._indexes.keys() & {network}
+        matches = [
+            self._by_key[name][key] for name in networks for key in self._indexes[name].candidates(labels)
+        ]
         for label in labels:
             matches = [allocation for allocation in matches if label in allocation.labels]
         return matches
+
+    def of_user(self, name: str) -> Iterator[Allocation]:
+        """Yields the allocations whose labels or claim may name a user, possibly with duplicates."""
+        values = dict.fromkeys((name, name.partition("/")[2]))
+        for network, index in self._indexes.items():
+            groups = [index.by_label[label, value] for label in USER_LABELS for value in values]
+            yield from (
+                self._by_key[network][key] for keys in (*groups, index.by_claim[name]) for key in keys
+            )
+
+    def ascending(
+        self, network: str, first: str, labels: Iterable[tuple[str, str]] = (), pool: str | None = None
+    ) -> Iterator[Allocation]:
+        """
+        Iterates over a network's allocations in key order, from the key `first` on.
+
+        Allocations that lack one of the labels, or an address of the pool, may or may not be included. The
+        table must not change during the iteration.
+        """
+        if network not in self._indexes:
+            return iter(())
+        index, by_key = self._indexes[network], self._by_key[network]
+        group = index.candidates(labels, pool)
+        if len(group) == len(by_key):
+            return map(by_key.__getitem__, index.ascending(first))
+        if len(group) > SORTED_MAX:
+            return (by_key[key] for key in index.ascending(first) if key in group)
+        return (by_key[key] for key in sorted(group) if key >= first)
+
+    def count_starting_in(self, ring: RingId, addresses: Range) -> int:
+        """Returns how many allocated ranges start in a range."""
+        starts = self._starts(ring)
+        return bisect_left(starts, addresses.stop) - bisect_left(starts, addresses.start)
 
     def allocated_ranges(self) -> dict[RingId, tuple[Range, ...]]:
         """Returns all allocated addresses by ring, as sorted, disjoint ranges with adjacent ones merged."""
@@ -142,20 +181,14 @@ class AllocationTable:
         """
         Returns the allocated addresses within a range, with adjacent ranges merged.
 
-        Like `within`, the first call after a change sorts the ring's allocated addresses.
+        The cost grows with the number of merged ranges, and not with the number of allocations.
         """
         by_start, starts = self._by_start.get(ring, {}), self._starts(ring)
-        starts_inside = starts[bisect_left(starts, addresses.start) : bisect_left(starts, addresses.stop)]
-        if not starts_inside and not self._block_starts.get(ring):
-            return []
-        # First treat every allocation as a single address. A stretch of consecutive addresses begins where
-        # the previous address is not allocated, ends where the next one is not, and is cut off at the range's
-        # bounds.
-        firsts = [start for start in starts_inside if start - 1 not in by_start or start == addresses.start]
-        stops = [
-            start + 1 for start in starts_inside if start + 1 not in by_start or start + 1 == addresses.stop
-        ]
-        stretches, blocks = [*map(Range, firsts, stops)], self._block_starts.get(ring, [])
+        low, high = bisect_left(starts, addresses.start), bisect_left(starts, addresses.stop)
+        # First treat every allocation as a single address.
+        stretches, blocks = [*_consecutive(starts, low, high)], self._block_starts.get(ring, [])
+        if not blocks:
+            return stretches
         # Then add the blocks at their full size, including the last one that starts before the range, because
         # it may reach into the range.
         nearby_blocks = blocks[
@@ -191,7 +224,7 @@ class AllocationTable:
         """
         Returns the allocations that overlap a range, ordered by address.
 
-        Cost: logarithmic, except that the first call after a change sorts the ring's allocated addresses.
+        Cost: logarithmic, except that the first call for a ring sorts its allocated addresses.
         """
         first = self.at(ring, addresses.start)
         if addresses.size == 1:
@@ -252,13 +285,15 @@ class AllocationTable:
         """
         if network is None:
             return [allocation for name in self.networks() for allocation in self.starting_with(name, prefix)]
-        by_key = self._by_key.get(network, {})
+        if network not in self._indexes:
+            return []
         shared_keys = {
             key
             for (container_network, container), key in self._shared.items()
             if container_network == network and container.startswith(prefix)
         }
-        return [by_key[key] for key in sorted(by_key) if key.startswith(prefix) or key in shared_keys]
+        keys = takewhile(lambda key: key.startswith(prefix), self._indexes[network].ascending(prefix))
+        return [self._by_key[network][key] for key in sorted(shared_keys.union(keys))]
 
     def durable(self) -> list[Allocation]:
         """Returns the durable allocations in no particular order. Takes O(n) time."""
@@ -308,7 +343,11 @@ class AllocationTable:
             self.boots[allocation.network, allocation.key] = boot
         if containers:
             self.share(allocation, containers)
-        self._by_key.setdefault(allocation.network, {})[allocation.key] = allocation
+        by_key = self._by_key.setdefault(allocation.network, {})
+        if allocation.network not in self._indexes:
+            self._indexes[allocation.network] = KeyIndex(by_key)
+        by_key[allocation.key] = allocation
+        self._indexes[allocation.network].add(allocation)
         self.expirations.add(allocation)
         self._record_transition(allocation, None)
         self._queue_if_replicated(allocation)
@@ -322,7 +361,8 @@ class AllocationTable:
             by_start[address.range.start] = allocation
             if MANAGED_BY_SERVICES not in allocation.labels:
                 self.non_service[address.pool] = self.non_service.get(address.pool, 0) + 1
-            self._sorted.pop(ring, None)
+            if ring in self._sorted:
+                insort(self._sorted[ring], address.range.start)
             if address.range.size > 1:
                 insort(self._block_starts.setdefault(ring, []), address.range.start)
 
@@ -335,6 +375,7 @@ class AllocationTable:
         """
         self._record_transition(allocation, ending)
         stored = self._by_key[allocation.network].pop(allocation.key)
+        self._indexes[allocation.network].remove(stored)
         self.boots.pop((allocation.network, allocation.key), None)
         self.receipts.forget(allocation)
         self.share(allocation, ())
@@ -349,7 +390,8 @@ class AllocationTable:
                     self.non_service[assigned.pool] = count
         for ring, addresses in allocation.ranges:
             del self._by_start[ring][addresses.start]
-            self._sorted.pop(ring, None)
+            if ring in self._sorted:
+                del self._sorted[ring][bisect_left(self._sorted[ring], addresses.start)]
             if addresses.size > 1:
                 self._block_starts[ring].remove(addresses.start)
 
@@ -433,6 +475,20 @@ def durability_of(*allocations: Allocation) -> Durability:
         if any(allocation.durable or allocation.name for allocation in allocations)
         else Durability.PROCESS
     )
+
+
+def _consecutive(starts: Sequence[int], low: int, high: int) -> Iterator[Range]:
+    """Yields the stretches of consecutive numbers in `starts[low:high]`, which are sorted and distinct."""
+    while low < high:
+        # Within a stretch, a number minus its index is constant, so its end is found in doubling steps.
+        offset, last, step = starts[low] - low, low, 1
+        while step:
+            if last + step < high and starts[last + step] == offset + last + step:
+                last, step = last + step, 2 * step
+            else:
+                step //= 2
+        yield Range(starts[low], starts[last] + 1)
+        low = last + 1
 
 
 def _history_identity(allocation: Allocation) -> object:

@@ -26,14 +26,16 @@ from weaveipam.core.state.pools import PoolSlice, PoolSpace
 from weaveipam.errors import REPORT_BUG
 
 
-def audit(local: LocalState, page: PoolPage | None = None) -> list[Problem]:
+def audit(
+    local: LocalState, page: PoolPage | None = None, only: Sequence[str] | None = None
+) -> list[Problem]:
     """
-    Returns the problems of all pools, or of one page of pools.
+    Returns the problems of all pools, of one page of pools, or of the existing pools in `only`.
 
-    Cost: linear in the runs, allocations and free ranges of those pools.
+    Cost: linear in the runs and free ranges of those pools.
     """
     page = page or PoolPage("", sys.maxsize)
-    pools, rings = local.pools.page(page.after, page.limit)
+    pools, rings = local.pools.page(page.after, page.limit) if only is None else (only, ())
     problems: list[Problem] = []
     for ring in rings:
         # Merge adjacent ranges, because they may belong to two pools and one run may span both.
@@ -98,7 +100,7 @@ def _advise_on_unallocated(local: LocalState) -> str:
 
 def _unconfirmed_problems(local: LocalState) -> list[Problem]:
     """Reports the durable allocations that may have come back after their release."""
-    keys = sorted(each.key for each in local.allocations.durable() if UNCONFIRMED in each.labels)
+    keys = sorted(each.key for each in local.allocations.with_labels([UNCONFIRMED], None) if each.durable)
     if not keys:
         return []
     detail = (

@@ -11,9 +11,10 @@ import asyncio
 import hmac
 import logging
 import socket
+import sys
 import time
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
 from functools import partial
 from importlib.resources import files
 from typing import Any, TypeAlias, TypeVar
@@ -28,7 +29,7 @@ from weaveipam.config.file_formats import parse_body
 from weaveipam.config.loopback import is_loopback
 from weaveipam.core.protocol.name_pools import is_name_pool
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal, Request, Response
-from weaveipam.core.protocol.requests.allocation import GetAllocations
+from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations
 from weaveipam.core.protocol.requests.conflicts import GetCheck, GetConflicts
 from weaveipam.core.protocol.requests.membership import GetDecisionProgress, GetLeaveProgress, Leave, Stay
 from weaveipam.core.protocol.requests.pools import ChangeNetwork, GetNetworks, GetPools, PoolList
@@ -60,7 +61,7 @@ from weaveipam.daemon.http.pods import routes as pod_routes
 from weaveipam.daemon.http.pool_guard import enforce_scope
 from weaveipam.daemon.http.pools import routes as pool_routes
 from weaveipam.daemon.http.release import routes as release_routes
-from weaveipam.daemon.http.replies import as_json, problem_reply, reply
+from weaveipam.daemon.http.replies import as_json, problem_reply, reply, stream_list
 from weaveipam.daemon.http.routes import routes as routing_routes
 from weaveipam.daemon.http.scopes import SCOPE, ForbiddenError, Scope
 from weaveipam.daemon.http.sources import FINDINGS, RELOADER
@@ -70,7 +71,8 @@ from weaveipam.daemon.http.tokens import routes as token_routes
 from weaveipam.daemon.http.web_ui import Login
 from weaveipam.daemon.http.web_ui import routes as page_routes
 from weaveipam.daemon.keyring import KeyringEditor
-from weaveipam.daemon.queries.refusals import NodeRefusalError
+from weaveipam.daemon.queries.members import PAGE
+from weaveipam.daemon.queries.refusals import NodeRefusalError, expect_response
 from weaveipam.daemon.reload import Reloader
 from weaveipam.errors import RequestError
 
@@ -95,7 +97,6 @@ _PUBLIC = tuple(operation.path for operation in OPERATIONS.values() if operation
 _QUERIES: Mapping[str, Request] = {
     "get_status": GetStatus(),
     "list_members": GetMembers(),
-    "list_pools": GetPools(),
     "list_networks": GetNetworks(),
     "list_keys": GetKeyring(),
     "get_decisions": GetDecisionProgress(),
@@ -103,7 +104,8 @@ _QUERIES: Mapping[str, Request] = {
     "get_departure": GetLeaveProgress(),
 }
 QUERIES_BY_PATH: Mapping[str, Request] = {
-    OPERATIONS[name].path: question for name, question in {**_QUERIES, "check": GetCheck()}.items()
+    OPERATIONS[name].path: question
+    for name, question in {**_QUERIES, "list_pools": GetPools(), "check": GetCheck()}.items()
 }
 """The node request that each parameterless GET route makes, by URL path."""
 
@@ -162,6 +164,7 @@ def _common_routes(ask: Ask, metrics: Metrics) -> list[web.RouteDef]:
         *routes_of(
             **query_handlers,
             list_runs=handlers.ring,
+            list_pools=handlers.pools,
             list_allocations=handlers.allocations,
             allocate=handlers.allocate,
             look_up=handlers.lookup,
@@ -319,8 +322,24 @@ class _Handlers:
             runs += response_document(response)
         return as_json(runs)
 
-    async def allocations(self, _request: web.Request, query: Fields) -> web.Response:
-        return await reply(await self.ask(GetAllocations(query["pool"])))
+    async def pools(self, _request: web.Request, query: Fields) -> web.Response:
+        return await reply(await self.ask(GetPools(query["name"] and (query["name"],))))
+
+    async def allocations(self, request: web.Request, query: Fields) -> web.StreamResponse:
+        """Streams this daemon's allocations to the client while it fetches them page by page."""
+        listing = replace(schema.list_request(query.values), prefix=query["prefix"] or "")
+        pages = self._allocation_pages(listing, query["limit"] or sys.maxsize)
+        return await stream_list(request, pages)
+
+    async def _allocation_pages(self, query: GetAllocations, count: int) -> AsyncIterator[Any]:
+        """Yields the first `count` allocations of a query. Raises NodeRefusalError."""
+        while True:
+            page = await expect_response(self.ask, replace(query, limit=min(count, PAGE)), Allocations)
+            yield response_document(page)
+            count -= len(page.allocations)
+            if not (page.more and count):
+                return
+            query = replace(query, after=page.cursor)
 
     async def allocate(self, request: web.Request, query: Fields) -> web.Response:
         wait_s, dry_run = query["wait"], query["dry_run"]

@@ -36,6 +36,7 @@ from weaveipam.core.protocol.requests.status import (
     MemberList,
     Status,
 )
+from weaveipam.core.protocol.search import text_filter
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.daemon.check.network import new_inspection
 from weaveipam.daemon.documents import (
@@ -47,13 +48,12 @@ from weaveipam.daemon.documents import (
 from weaveipam.daemon.http import schema
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
-from weaveipam.daemon.http.replies import as_json, long_reply, reply
+from weaveipam.daemon.http.replies import as_json, long_reply, reply, stream_list
 from weaveipam.daemon.http.sources import FINDINGS, sources_of
-from weaveipam.daemon.paging import yield_to_clients
 from weaveipam.daemon.queries.describe.report import Report
 from weaveipam.daemon.queries.describe.search import describe
 from weaveipam.daemon.queries.history import find_gaps, parse_logged_address, why_empty
-from weaveipam.daemon.queries.holders import Holders, contains_text
+from weaveipam.daemon.queries.holders import Holders
 from weaveipam.daemon.queries.members import PAGE, MemberQueries, allocation_documents, unanswered_members
 from weaveipam.daemon.queries.refusals import expect_response
 from weaveipam.daemon.queries.reports import (
@@ -134,42 +134,35 @@ class _Handlers:
                 await _add_services(holders, query, document["entries"])
             if document["entries"]:
                 return as_json(document)
-        pools = [use.pool for use in (await expect_response(self.ask, GetPools(), PoolList)).pools]
+        listed = await expect_response(self.ask, GetPools((), containing=address), PoolList)
+        pools = [use.pool for use in listed.pools]
         document["why_empty"] = why_empty(queries[-1], pools, has_gaps=bool(document["gaps"]))
         return as_json(document)
 
     async def allocations(self, request: web.Request, params: Fields) -> web.StreamResponse:
         """Streams the allocations of all members to the client while it fetches them page by page."""
-        query = replace(schema.list_request(params.values), limit=PAGE)
+        query = replace(schema.list_request(params.values), limit=PAGE, text=params["search"] or "")
+        # COMPAT(0.13.0, running): its daemons ignore the text, and send all their allocations.
+        keep = text_filter(query.text) if query.text else None
         if query.pool is not None:
             await expect_response(self.ask, replace(query, limit=1), Allocations)  # rejects an unknown pool
         peers, unanswered = await self.members.choose_peers(params["node"], everywhere="range" not in params)
-        pages = self.members.fetch_pages(peers, query, params["wait"])
-        # Fetch the first page before the response starts, so that an unknown member can still be rejected.
-        replies: MemberResponses | None = await anext(pages)
-        response = web.StreamResponse(headers={"Content-Type": "application/json; charset=utf-8"})
-        await response.prepare(request)
-        await response.write(b'{"allocations": [')
-        separator = b""
-        while replies is not None:
-            unanswered += unanswered_members(replies)
-            page = [document for member in replies.responses for document in allocation_documents(member)]
-            if search := params["search"]:
-                page = [document for document in page if contains_text(document, search)]
-            if page:
-                # Strip the page's brackets, because all pages form one JSON array.
-                await response.write(separator + json.dumps(page, sort_keys=True).encode()[1:-1])
-                separator = b", "
-            await yield_to_clients()
-            replies = await anext(pages, None)
-        await response.write(f'], "unanswered": {json.dumps(unanswered, sort_keys=True)}}}'.encode())
-        await response.write_eof()
-        return response
+
+        async def read_pages() -> AsyncIterator[list[responses.Allocation]]:
+            async for replies in self.members.fetch_pages(peers, query, params["wait"]):
+                unanswered.extend(unanswered_members(replies))
+                yield [it for member in replies.responses for it in allocation_documents(member, keep)]
+
+        def tail() -> str:
+            return f', "unanswered": {json.dumps(unanswered, sort_keys=True)}}}'
+
+        return await stream_list(request, read_pages(), '{"allocations": ', tail)
 
     async def pools(self, request: web.Request, params: Fields) -> web.Response:
         """Responds with the usage of each pool, for the whole cluster and for each member."""
-        local = await expect_response(self.ask, GetReport(all_pools=True), MemberReport)
-        replies = await self.members.ask_members(AskMembers(GetReport(), wait_s=params["wait"]))
+        only = params["name"] and (params["name"],)
+        local = await expect_response(self.ask, GetReport(all_pools=True, pools=only), MemberReport)
+        replies = await self.members.ask_members(AskMembers(GetReport(pools=only), wait_s=params["wait"]))
         owners = await counts_by_pool(replies)
         services = await read_service_usage(sources_of(request, self.ask), replies, params["wait"])
         return long_reply(

@@ -68,6 +68,7 @@ _AT_MEMBER = {
 }
 _DECISION = {"wait": parameters.WAIT_FOR_DECISION}
 _POOL = {"name": text("The name of the pool.").with_example("vms")}
+_ONE_POOL = {"name": line("Return only this pool, or nothing if it does not exist.", default=None)}
 _POOL_CHANGE = {**_DECISION, "drain": parameters.DRAIN}
 _POOL_EDIT = {**_POOL_CHANGE, "free_addresses": parameters.FREE_ADDRESSES}
 _POOL_CHANGE_WITHOUT_DRAIN = {
@@ -96,8 +97,12 @@ _ALLOCATIONS = {
     "list_allocations": Operation(
         "GET /v1/allocations",
         list[responses.Allocation],
-        "List this daemon's allocations.",
-        {"pool": schema.FILTERS["pool"]},
+        "List this daemon's allocations, sorted by network and key. A long list is streamed.",
+        {
+            **{name: schema.FILTERS[name] for name in ("pool", "namespace")},
+            "prefix": text("Return only allocations whose key starts with this text."),
+            "limit": parameters.LIMIT,
+        },
         refusals=(404,),
     ),
     "release": Operation(
@@ -142,7 +147,7 @@ _CLUSTER = {
         "Describe a pool, Service, pod, node, address, claim, container or key, with its findings.",
         {
             "kind": parameters.KIND,
-            "all": flag("Whether to return long lists in full."),
+            "all": flag("Whether to return up to 10,000 entries of each list."),
             "cached": flag("Whether recent findings are sufficient, which spares the API server."),
             **_MEMBERS,
         },
@@ -239,7 +244,7 @@ _CLUSTER = {
         "GET /v1/cluster/pools",
         responses.ClusterPools,
         "Show the cluster-wide usage of each pool.",
-        _MEMBERS,
+        {**_ONE_POOL, **_MEMBERS},
     ),
     "check_cluster": Operation(
         "GET /v1/cluster/check",
@@ -266,7 +271,7 @@ _CLUSTER = {
     ),
 }
 _POOLS = {
-    "list_pools": Operation("GET /v1/pools", list[responses.Pool], "List the pools."),
+    "list_pools": Operation("GET /v1/pools", list[responses.Pool], "List the pools.", _ONE_POOL),
     "create_pool": Operation(
         "POST /v1/pools",
         responses.PoolChanged,

@@ -39,6 +39,12 @@ def _parse_event_id(query: Fields, name: str) -> int:
     return int(digits)
 
 
+def _parse_limit(query: Fields, name: str) -> int:
+    if not re.fullmatch("[1-9][0-9]{0,8}", query.text(name)):
+        query.reject_value(name, "a number from 1 to 999999999")
+    return int(query.text(name))
+
+
 def _parse_time(query: Fields, name: str) -> int:
     written = _LOST_PLUS.sub("+", query.text(name).upper())
     with suppress(ValueError):
@@ -81,6 +87,11 @@ EVENT_ID = Field(
     {"type": "integer", "minimum": 0},
     _parse_event_id,
     default=0,
+)
+LIMIT = Field(
+    "Return at most this many entries.",
+    {"type": "integer", "minimum": 1, "maximum": 999_999_999},
+    _parse_limit,
 )
 TIME = Field("A time.", {"type": "string", "format": "date-time"}, _parse_time)
 FAMILY = Field("Return only this IP family.", {"type": "integer", "enum": [*map(int, Family)]}, _parse_family)

@@ -12,18 +12,16 @@ import hashlib
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
-from datetime import UTC, datetime
 from typing import Any, TypeAlias, TypeVar
 
 from aiohttp import web
 
 from weaveipam.client import responses
 from weaveipam.core.protocol.requests import Refusal, Response
-from weaveipam.core.protocol.requests.allocation import Allocations
 from weaveipam.core.protocol.requests.pools import PoolChanged, PoolList
 from weaveipam.core.protocol.requests.status import Status
-from weaveipam.daemon.documents import allocation_document, pool_documents, problem, response_document
-from weaveipam.daemon.paging import in_chunks
+from weaveipam.daemon.documents import pool_documents, problem, response_document
+from weaveipam.daemon.paging import in_chunks, yield_to_clients
 
 T = TypeVar("T")
 
@@ -51,14 +49,6 @@ async def released_reply(request: web.Request, document: responses.Released) -> 
 
 async def reply(response: Response) -> web.Response:
     """Converts a response from the node to an HTTP response."""
-    if isinstance(response, Allocations) and len(response.allocations) > ITEMS_PER_CHUNK:
-        allocations, left_s, at = response.allocations, response.expires_in_s, datetime.now(UTC)
-        return long_reply(
-            range(len(allocations)),
-            lambda chunk: [
-                allocation_document(allocations[n], left_s[n] if left_s else None, at) for n in chunk
-            ],
-        )
     if isinstance(response, Status | PoolList) and len(response.pools) > ITEMS_PER_CHUNK:
         envelope = response_document(replace(response, pools=()))
         return long_reply(response.pools, pool_documents, envelope if isinstance(envelope, dict) else None)
@@ -95,6 +85,33 @@ def long_reply(
         yield f"]{tail}".encode()
 
     return web.Response(body=body(), content_type="application/json", charset="utf-8")
+
+
+async def stream_list(
+    request: web.Request,
+    pages: AsyncIterator[Sequence[object]],
+    head: str = "",
+    tail: Callable[[], str] = str,
+) -> web.StreamResponse:
+    """
+    Sends the entries of all pages as one JSON array, and fetches a page only when the client is ready for it.
+
+    `head` is the text before the array, and `tail` returns the text after it. The first page is fetched
+    before the response starts, so it can still raise an error that rejects the request.
+    """
+    page: Sequence[object] | None = await anext(pages)
+    response = web.StreamResponse(headers={"Content-Type": "application/json; charset=utf-8"})
+    await response.prepare(request)
+    await response.write(f"{head}[".encode())
+    separator = b""
+    while page is not None:
+        if page:
+            await response.write(separator + json.dumps(page, sort_keys=True).encode()[1:-1])
+            separator = b", "
+        await yield_to_clients()
+        page = await anext(pages, None)
+    await response.write_eof(f"]{tail()}".encode())
+    return response
 
 
 def _response(response: Response) -> web.Response:

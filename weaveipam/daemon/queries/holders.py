@@ -8,6 +8,7 @@ Kubernetes those come from the election, which also knows the announcing nodes.
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import replace
 from itertools import chain
@@ -19,7 +20,7 @@ from weaveipam.core.protocol.keys import OWNER_NAME_LABEL, SHARE_OF_LABEL, SHARI
 from weaveipam.core.protocol.requests.allocation import GetAllocations
 from weaveipam.core.protocol.requests.history import CONTAINER_LABEL
 from weaveipam.core.protocol.requests.remote import AskMembers, MemberRequest, MemberResponses
-from weaveipam.core.protocol.values import MANAGED_BY_LABEL, MANAGED_BY_SERVICES, MemberState
+from weaveipam.core.protocol.values import MANAGED_BY_LABEL, MANAGED_BY_SERVICES, Allocation, MemberState
 from weaveipam.daemon.kubernetes.services.model import ServedAddress
 from weaveipam.daemon.paging import yield_to_clients
 from weaveipam.daemon.queries.members import PAGE, MemberQueries, allocation_documents, unanswered_members
@@ -46,13 +47,6 @@ def user_named(allocation: responses.Allocation, name: str, kinds: Collection[st
         return User("key", name)
     user = user_in(allocation)
     return user if user.kind in kinds and is_named(user.name, name) else None
-
-
-def contains_text(allocation: responses.Allocation, text: str) -> bool:
-    """Returns whether text occurs in an allocation's key, user, sticky name or addresses, ignoring case."""
-    names = [allocation["key"], user_in(allocation).name, allocation["labels"].get(CONTAINER_LABEL, "")]
-    names += [allocation["name"] or "", *(address["range"] for address in allocation["addresses"])]
-    return any(text.casefold() in name.casefold() for name in names)
 
 
 class Holders:
@@ -88,15 +82,25 @@ class Holders:
         self,
         query: GetAllocations,
         peers: Sequence[Peer] = (),
-        keep: Callable[[responses.Allocation], bool] | None = None,
+        keep: Callable[[Allocation], bool] | None = None,
+        limit: int = sys.maxsize,
     ) -> list[responses.Allocation]:
-        """Returns the results of a query that `keep` accepts. By default, all that can have one are asked."""
+        """
+        Returns the first `limit` results of a query that `keep` accepts.
+
+        By default, all members that can have a result are asked.
+        """
         allocations: list[responses.Allocation] = []
-        async for page in self.members.fetch_pages(peers, replace(query, limit=PAGE), self.wait_s):
-            documents = chain.from_iterable(map(allocation_documents, self.note(page).responses))
-            allocations += filter(keep, documents)
+        async for page in self.members.fetch_pages(
+            peers, replace(query, limit=min(PAGE, limit)), self.wait_s
+        ):
+            allocations += (
+                it for member in self.note(page).responses for it in allocation_documents(member, keep)
+            )
+            if len(allocations) >= limit:
+                break
             await yield_to_clients()
-        return allocations
+        return allocations[:limit]
 
     async def at(self, addresses: Iterable[str]) -> list[responses.Allocation]:
         """Returns the allocations of addresses in the default network. Only their owners are asked."""
@@ -118,7 +122,7 @@ class Holders:
             "container": [("pod", last), (CONTAINER_LABEL, last)],
         }
         wanted = dict.fromkeys(label for kind in kinds for label in labels.get(kind, ()))
-        queries = [GetAllocations(network=network, labels=(label,)) for label in wanted]
+        queries = [GetAllocations(network=network, labels=(label,), text=last) for label in wanted]
         if "key" in kinds:
             queries.append(GetAllocations(network=network, key=name))
         return [it for it in await self._union(queries) if user_named(it, name, kinds)]

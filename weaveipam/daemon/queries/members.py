@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
@@ -18,7 +18,7 @@ from weaveipam.core.protocol.requests.remote import (
     Refused,
     SilentMember,
 )
-from weaveipam.core.protocol.values import MemberState
+from weaveipam.core.protocol.values import Allocation, MemberState
 from weaveipam.daemon.documents import allocation_document, identity
 from weaveipam.daemon.queries.refusals import NodeRefusalError, expect_response
 
@@ -86,9 +86,8 @@ class MemberQueries:
     ) -> AsyncIterator[MemberResponses]:
         """Yields the pages that follow a member's first page."""
         while isinstance(response.response, Allocations) and response.response.more:
-            last = response.response.allocations[-1]
             replies = await self._fetch_page(
-                response.peer, replace(query, after=(last.network, last.key)), wait_s
+                response.peer, replace(query, after=response.response.cursor), wait_s
             )
             yield replies
             if not replies.responses:
@@ -108,8 +107,10 @@ class MemberQueries:
         return await expect_response(self.ask, request, MemberResponses)
 
 
-def allocation_documents(response: MemberResponse) -> Iterator[responses.Allocation]:
-    """Yields the allocations in a member's response as JSON documents, tagged with the member's name."""
+def allocation_documents(
+    response: MemberResponse, keep: Callable[[Allocation], bool] | None = None
+) -> Iterator[responses.Allocation]:
+    """Yields the allocations of a response that `keep` accepts, as JSON documents with the member's name."""
     now = datetime.now(UTC)
     match response.response:
         case Allocations(allocations, left_s):
@@ -119,7 +120,8 @@ def allocation_documents(response: MemberResponse) -> Iterator[responses.Allocat
         case _:
             return
     for allocation, lifetime_s in zip(allocations, lifetimes, strict=True):
-        yield allocation_document(allocation, lifetime_s, now, response.peer)
+        if keep is None or keep(allocation):
+            yield allocation_document(allocation, lifetime_s, now, response.peer)
 
 
 def unanswered_members(replies: MemberResponses) -> list[responses.SilentMember]:

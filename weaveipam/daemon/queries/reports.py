@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
+from itertools import chain
 from typing import NamedTuple
 
 from ring.address import Family
@@ -17,7 +18,7 @@ from weaveipam.client.cluster_problems import (
     problem_document,
     restart_suspects,
 )
-from weaveipam.core.protocol.findings import POOL_FULL
+from weaveipam.core.protocol.findings import POOL_FULL, Problem
 from weaveipam.core.protocol.requests import Ask, Refusal
 from weaveipam.core.protocol.requests.allocation import GetAllocations
 from weaveipam.core.protocol.requests.network import Depth, Inspection
@@ -63,23 +64,31 @@ async def check_cluster(
     *,
     rescans: bool = False,
     only_services: Collection[str] | None = None,
+    only_pools: tuple[str, ...] | None = None,
 ) -> Checked:
     """
     Returns the state and the problems of all members. Raises NodeRefusalError.
 
     Without a new inspection, a recent scan of Kubernetes is sufficient unless `rescans` is set. With
-    `only_services`, the problems of other Services may be missing.
+    `only_services` or `only_pools`, the problems of other Services or pools may be missing.
     """
     ask, is_cached = sources.ask, inspection.depth is Depth.LAST and not rescans
     cluster = sources.findings.cluster
+    query = GetReport(check=True, inspection=inspection, pools=only_pools)
     replies, scanned = await asyncio.gather(
-        inspect_members(ask, AskMembers(GetReport(check=True, inspection=inspection), wait_s=wait_s)),
+        inspect_members(ask, AskMembers(query, wait_s=wait_s)),
         cluster.scan(cached=is_cached)
         if is_cached or only_services is None
         else cluster.scan_for(only_services),
     )
     if isinstance(replies, Refusal):
         raise NodeRefusalError(replies)
+    if only_pools is not None and (causes := _suspected_full(replies, scanned)).difference(only_pools):
+        # A full pool replaces the problems that it causes, so it must be counted too.
+        only_pools = tuple(sorted(causes.union(only_pools)))
+        replies = await expect_response(
+            ask, AskMembers(replace(query, pools=only_pools), wait_s=wait_s), MemberResponses
+        )
     has_probes = inspection.depth is Depth.PACKETS
     members = [
         _report_document(response.peer, report, has_probes=has_probes)
@@ -94,7 +103,7 @@ async def check_cluster(
     if suspects := restart_suspects(document):
         document["restarting"] = sorted(await cluster.find_restarting(suspects))
     me = (await expect_response(ask, GetStatus(()), Status)).peer
-    full = await read_usage(sources, replies, wait_s, lambda _, own: not any(it.free for _, it in own))
+    full = await read_usage(sources, replies, wait_s, only_pools, only_full=True)
     listed = await expect_response(ask, GetPools(tuple({pool["name"] for pool in full})), PoolList)
     managed = {it.pool.name for it in listed.pools if it.pool.holds_services or it.pool.holds_machines}
     origins = await sources.find_origins([it.pool for it in listed.pools])
@@ -103,6 +112,13 @@ async def check_cluster(
     explained = await asyncio.gather(*(_name_holders(ask, problem) for problem in problems))
     document["problems"] = [problem.document() for problem in explained]
     return Checked(document, explained, [wait for finding in scanned for wait in finding.waits])
+
+
+def _suspected_full(replies: MemberResponses, scanned: Iterable[Problem]) -> set[str]:
+    """Returns the pools that would explain a problem if they were full."""
+    reports = (it.response for it in replies.responses if isinstance(it.response, MemberReport))
+    problems = chain(scanned, *(report.problems for report in reports))
+    return {cause.subject for problem in problems for cause in problem.causes if cause.kind == POOL_FULL}
 
 
 async def _name_holders(ask: Ask, problem: ClusterProblem) -> ClusterProblem:
@@ -121,14 +137,17 @@ async def read_usage(
     sources: Sources,
     reports: MemberResponses,
     wait_s: float,
-    is_wanted: Callable[[PoolCount, Sequence[tuple[Peer, PoolCount]]], bool],
+    pools: tuple[str, ...] | None,
+    *,
+    only_full: bool = False,
 ) -> list[responses.ClusterPool]:
-    """Returns the usage of the pools that `is_wanted` selects by their total and the members' shares."""
-    local = await expect_response(sources.ask, GetReport(all_pools=True), MemberReport)
+    """Returns the usage of some pools, or of all. `only_full` omits those in which an address is free."""
+    local = await expect_response(sources.ask, GetReport(all_pools=True, pools=pools), MemberReport)
     owners = await counts_by_pool(reports)
     services = await read_service_usage(sources, reports, wait_s)
     shares = ((total, owners.get((total.pool, total.family), [])) for total in local.counts)
-    return [services.complete(pool_document(total, own)) for total, own in shares if is_wanted(total, own)]
+    wanted = ((total, own) for total, own in shares if not (only_full and any(it.free for _, it in own)))
+    return [services.complete(pool_document(total, own)) for total, own in wanted]
 
 
 async def counts_by_pool(replies: MemberResponses) -> dict[tuple[str, Family], list[tuple[Peer, PoolCount]]]:

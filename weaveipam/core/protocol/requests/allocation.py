@@ -290,11 +290,19 @@ class GetAllocations:
     labels: tuple[tuple[str, str], ...] = ()
     """Selects the allocations that have all of these labels, such as `namespace` and `pod`."""
     after: tuple[str, str] | None = None
-    """The network and key of the last allocation on the previous page."""
+    """The `Allocations.cursor` of the previous page."""
     limit: int | None = None
     """The most allocations per page, or None for no limit."""
     within: tuple[Family, Range] | None = None
     """Selects the allocations with an address in this range. `network` then defaults to `default`."""
+    text: str = ""
+    """
+    Selects the allocations that `search.text_filter` accepts. Even an empty page can then have `more` set.
+
+    COMPAT(0.13.0, running): that release ignores the field, so the asker filters the response too.
+    """
+    prefix: str = ""
+    """Selects the keys that start with this text. Only local clients set it."""
 
     @property
     def place(self) -> tuple[RingId, Range] | None:
@@ -358,3 +366,10 @@ class Allocations:
     """Whether there is another page."""
     elsewhere: tuple[Peer, ...] = ()
     """In a search by address, the other members that may know more, because they own or use the address."""
+    searched_to: tuple[str, str] | None = None
+    """The network and key at which a search for text has paused, so that it does not delay other clients."""
+
+    @property
+    def cursor(self) -> tuple[str, str]:
+        """The value of `GetAllocations.after` for the next page. Valid only if `more` is set."""
+        return self.searched_to or (self.allocations[-1].network, self.allocations[-1].key)

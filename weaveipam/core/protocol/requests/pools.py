@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TypeAlias
 
+from ring.address import Family
 from weaveipam.core.protocol.values import MemberBlock, Pool, RingId
 
 
@@ -27,6 +28,8 @@ class GetPools:
     """How many seconds the daemon may spend checking for missed changes. With 0, it responds immediately."""
     page: PoolPage | None = None
     """The page to return when all pools are listed."""
+    containing: tuple[Family, int] | None = None
+    """Adds the pools that contain this address, in any network, to those in `only`."""
 
 
 @dataclass(frozen=True, slots=True)

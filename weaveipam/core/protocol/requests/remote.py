@@ -37,6 +37,12 @@ class GetReport:
     """Also requests a network inspection. Repeat the request while the response has `inspecting` set."""
     page: PoolPage | None = None
     """The page of pools to count and check. Problems that concern no pool are on the first page."""
+    pools: tuple[str, ...] | None = None
+    """
+    The only pools to count and check, instead of `page`. Unknown names are ignored.
+
+    COMPAT(0.13.0, running): that release ignores the field, so its report covers other pools too.
+    """
 
 
 @dataclass(frozen=True, slots=True)

@@ -79,7 +79,8 @@ async def _find_other_users(report: Report, pool: Pool, address: tuple[Family, i
 async def _find_pools(report: Report, family: Family, address: int) -> list[tuple[PoolUse, PoolRange]]:
     """Returns the innermost pool with an address, and its range, in each network that has it."""
     places = []
-    for use in (await expect_response(report.ask, GetPools(), PoolList)).pools:
+    query = GetPools((), containing=(family, address))
+    for use in (await expect_response(report.ask, query, PoolList)).pools:
         if (part := use.pool.range_with(family, address)) and not is_automatic(use.pool):
             result = await report.ask(Lookup(address=(family, address), network=use.pool.network))
             if isinstance(result, LookupResult) and result.pool == use.pool.name:

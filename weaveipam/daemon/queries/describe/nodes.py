@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Collection, Iterable
 
+from weaveipam.client import responses
 from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.client.silent_members import short_time
 from weaveipam.core.protocol.findings import POOL_FULL
@@ -19,6 +21,9 @@ from weaveipam.core.rules import RULES
 from weaveipam.daemon.kubernetes.services.model import ServedAddress
 from weaveipam.daemon.queries.describe.report import Report
 from weaveipam.daemon.queries.refusals import expect_response
+
+COUNTED_MAX = 1000
+"""The most addresses in use on a node that a short description reads, in order to count their users."""
 
 
 async def describe_node(report: Report, member: MemberView) -> None:
@@ -67,21 +72,30 @@ def _state(member: MemberView, own: MemberReport | None) -> str:
 
 async def _add_allocations(report: Report, member: MemberView, own: MemberReport) -> None:
     """Adds the addresses that are in use on a node, and those that it can allocate without the others."""
-    allocations = await report.holders.listing(GetAllocations(), [member.peer])
+    used, counted_max = sum(it.used for it in own.counts), max(COUNTED_MAX, report.rows_max)
+    # A block counts with all its addresses, so even a large number can belong to few allocations.
+    limit = report.rows_max + 1 if used > counted_max else sys.maxsize
+    allocations = await report.holders.listing(GetAllocations(), [member.peer], limit=limit)
     rows = await report.rows(it for it in allocations if not it["cluster_key"])
     rows = [row for row in rows if row["nodes"] and row["users"][0]["kind"] != "service"]
     report.addresses += rows
-    for kind in ("pod", "container", "key"):
-        of_kind = [row["users"][0]["name"] for row in rows if row["users"][0]["kind"] == kind]
-        if of_kind:
-            report.say(
-                f"{kind.capitalize()}s", f"{len(set(of_kind))}, with {_count(len(of_kind), 'address')}"
-            )
+    if len(allocations) == limit:
+        report.say("In use", f"{short_count(used)} addresses")
+        report.note_omission()
+    else:
+        _count_users(report, rows)
     listed = await expect_response(report.ask, GetPools(tuple({it.pool for it in own.counts})), PoolList)
     pools = (use.pool for use in listed.pools)
     local = {it.name for it in pools if not (it.holds_services or it.holds_machines or is_name_pool(it))}
     free = [f"{short_count(it.free)} IPv{it.family:d} in {it.pool}" for it in own.counts if it.pool in local]
     report.say("Free", report.join(free))
+
+
+def _count_users(report: Report, rows: Collection[responses.AddressUse]) -> None:
+    for kind in ("pod", "container", "key"):
+        names = [row["users"][0]["name"] for row in rows if row["users"][0]["kind"] == kind]
+        if names:
+            report.say(f"{kind.capitalize()}s", f"{len(set(names))}, with {_count(len(names), 'address')}")
 
 
 async def _quorum(report: Report, member: MemberView) -> str:

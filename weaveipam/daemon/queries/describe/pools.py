@@ -18,11 +18,11 @@ from weaveipam.core.protocol.values import MANAGED_BY_LABEL, Pool
 from weaveipam.core.protocol.wording import short_count
 from weaveipam.daemon.kubernetes.check.services import CONTROLLER_DOWN
 from weaveipam.daemon.queries.describe.relevance import Concerns
-from weaveipam.daemon.queries.describe.report import ROWS_MAX, Report, new_row, pool_with
+from weaveipam.daemon.queries.describe.report import Report, new_row, pool_with
 from weaveipam.daemon.queries.reports import read_usage
 
 LISTED_MAX = 2000
-"""The most addresses that are fetched at once to show the first. More are fetched in growing windows."""
+"""The most addresses that are fetched at once to show the first. More are fetched in windows."""
 _MODES = {
     "layer2": "Services, on layer 2",
     "local": "Services, on layer 2, with each address on an interface (local)",
@@ -49,16 +49,14 @@ async def describe_pool(report: Report, pool: Pool) -> None:
     for key, values in _settings(pool).items():
         report.say(key, report.join(values))
     report.say("Access", _access(pool))
-    reports = await holders.ask(GetReport())
-    usage = await read_usage(
-        report.sources, reports, holders.wait_s, lambda total, _: total.pool == pool.name
-    )
+    reports = await holders.ask(GetReport(pools=(pool.name,)))
+    usage = await read_usage(report.sources, reports, holders.wait_s, (pool.name,))
     for counts in usage:
         report.say(f"IPv{counts['family']} usage" if usage[1:] else "Usage", _usage(counts))
     served = await holders.election.served() if holders.election and pool.holds_services else {}
     served = {address: entry for address, entry in served.items() if pool_with([pool], address)}
     rows = await report.rows(await _first_allocations(report, pool, usage), served)
-    checked = await report.check_cluster(None if pool.holds_services else ())
+    checked = await report.check_cluster(None if pool.holds_services else (), only_pools=(pool.name,))
     services = {name for entry in served.values() for name in entry.services}
     waits = [it for it in checked.waits if it.service not in services and _is_waiting_for(pool, it)]
     pending = [new_row(None, [User("service", it.service)], it.why) for it in sorted(waits)]
@@ -132,10 +130,14 @@ async def _first_allocations(
         family = Family(counts["family"])
         ranges = [part.range for part in pool.ranges if part.family is family]
         start, stop = ranges[0].start, ranges[-1].stop
-        size = stop - start if report.is_full or counts["used"] <= LISTED_MAX else 256
-        while start < stop and (report.is_full or len(allocations) <= ROWS_MAX):
+        size = stop - start if counts["used"] <= LISTED_MAX else 64
+        while start < stop and len(allocations) <= report.rows_max:
             window = Range(start, min(start + size, stop))
             query = GetAllocations(pool.name, pool.network, within=(family, window))
-            allocations += await report.holders.listing(query)
-            start, size = window.stop, 2 * size
+            listed = await report.holders.listing(query, limit=LISTED_MAX + 1)
+            if len(listed) > LISTED_MAX and size > 1:  # the list is in key order, so it may lack the lowest
+                size //= 2
+                continue
+            allocations += listed
+            start, size = window.stop, size if 2 * len(listed) > LISTED_MAX else 2 * size
     return allocations

@@ -44,6 +44,8 @@ T = TypeVar("T")
 
 ROWS_MAX = 20
 """The length of a shortened list of addresses or matches, which leaves room for the rest on one screen."""
+FULL_ROWS_MAX = 10_000
+"""The length of a full list. A description is built in the daemon's memory, so it must not be unlimited."""
 EARLIER_MAX = 3
 """The length of a shortened list of earlier allocations."""
 KUBERNETES_TIMEOUT_S = 5.0
@@ -98,10 +100,25 @@ class Report:
 
     def shorten(self, items: Sequence[T], length: int = ROWS_MAX) -> list[T]:
         """Returns the first items of a list, unless the client wants all of them."""
-        if self.is_full or len(items) <= length:
-            return [*items]
-        self.more = True
+        length = FULL_ROWS_MAX if self.is_full else length
+        if len(items) > length:
+            self.note_omission()
         return [*items[:length]]
+
+    def note_omission(self) -> None:
+        """Records that a list has more items than the description shows."""
+        if self.is_full:
+            self.missing.append(
+                f"A list ends after {FULL_ROWS_MAX:,} entries. To list all addresses, run `weaveipam "
+                "allocations` with `--all`, `--node` or `--pool`."
+            )
+        else:
+            self.more = True
+
+    @property
+    def rows_max(self) -> int:
+        """The most addresses that the description shows."""
+        return FULL_ROWS_MAX if self.is_full else ROWS_MAX
 
     def join(self, texts: Sequence[str]) -> str:
         """Joins the texts of a list with commas, and counts those that `shorten` omits."""
@@ -207,7 +224,11 @@ class Report:
         ]
 
     async def check_cluster(
-        self, only_services: Collection[str] | None = None, hosts: Collection[str] | None = None
+        self,
+        only_services: Collection[str] | None = None,
+        hosts: Collection[str] | None = None,
+        *,
+        only_pools: tuple[str, ...] | None = None,
     ) -> Checked:
         """
         Returns the problems that `check --all` reports.
@@ -215,6 +236,7 @@ class Report:
         Args:
             only_services: The only Services whose problems are needed, which makes the check quick.
             hosts: The only members whose silence makes the description incomplete.
+            only_pools: The only pools whose problems are needed.
         """
         checked = await check_cluster(
             self.sources,
@@ -222,6 +244,7 @@ class Report:
             self.holders.wait_s,
             rescans=not self._is_cached,
             only_services=only_services,
+            only_pools=only_pools,
         )
         silent = checked.document["unanswered"]
         self.holders.note_unanswered(it for it in silent if hosts is None or it["name"] in hosts)
@@ -238,7 +261,9 @@ class Report:
             {*concerns.addresses, *(row["address"] for row in self.addresses if row["address"])},
             {*concerns.hosts, *(node for row in self.addresses for node in row["nodes"])},
         )
-        checked = await self.check_cluster(sorted(concerns.services)[:ROWS_MAX], concerns.hosts)
+        checked = await self.check_cluster(
+            sorted(concerns.services)[:ROWS_MAX], concerns.hosts, only_pools=tuple(concerns.pools)
+        )
         self.findings += filter(concerns.include, checked.problems)
         return checked
 

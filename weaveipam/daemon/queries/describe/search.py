@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection
-from functools import partial
 from typing import TypeAlias
 
 from ring.address import format_address
@@ -12,13 +11,15 @@ from weaveipam.client import responses
 from weaveipam.client.documents import KIND_SPELLINGS, SUBJECT_KINDS
 from weaveipam.client.silent_members import names_of
 from weaveipam.config.pool_origin import pool_name_of_nad
-from weaveipam.core.protocol.keys import User
+from weaveipam.core.protocol.keys import User, user_of
 from weaveipam.core.protocol.name_pools import is_automatic_name
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import GetAllocations
 from weaveipam.core.protocol.requests.history import ANY_NAMESPACE, GetHistory
-from weaveipam.core.protocol.requests.pools import GetNetworks, GetPools, Networks, PoolList
+from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.requests.status import GetMembers, MemberList, MemberView
+from weaveipam.core.protocol.search import text_filter
+from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.protocol.wording import did_you_mean
 from weaveipam.daemon.queries.describe import users
 from weaveipam.daemon.queries.describe.addresses import describe_address
@@ -26,7 +27,7 @@ from weaveipam.daemon.queries.describe.nodes import describe_node, findings_of_n
 from weaveipam.daemon.queries.describe.pools import describe_pool
 from weaveipam.daemon.queries.describe.report import Report
 from weaveipam.daemon.queries.history import parse_logged_address
-from weaveipam.daemon.queries.holders import USER_KINDS, contains_text, is_named, user_in, user_named
+from weaveipam.daemon.queries.holders import USER_KINDS, is_named, user_in, user_named
 from weaveipam.daemon.queries.refusals import NodeRefusalError, expect_response
 from weaveipam.errors import RequestError
 
@@ -56,10 +57,11 @@ async def _describe_name(report: Report, name: str, kinds: Collection[str]) -> r
     if len(kinds) == 1 and min(kinds) in _WORKLOADS and "/" in name:
         found, known = {User(min(kinds), name): []}, []  # this needs no search
     else:
-        known = await _pools_and_nodes(report, name, kinds)
-        names = {name, _pool_name(name)}
+        names = tuple({name, _pool_name(name)})
+        known = await _pools_and_nodes(report, name, kinds, names)
         found = {it: [] for it in known if it.name in names} | await _find_users(report, name, kinds)
     if not found:
+        known = await _pools_and_nodes(report, name, kinds, None)
         similar = await _find_similar(report, name, kinds, known)
         found = await _find_closest(report, name, kinds, similar)
         # kubectl's KIND/NAME comes last, because keys and namespaces can look like it.
@@ -129,11 +131,13 @@ async def _read_members(report: Report) -> dict[str, MemberView | None]:
     return removed | {member.peer.name: member for member in listed.members if not member.removed}
 
 
-async def _pools_and_nodes(report: Report, wanted: str, kinds: Collection[str]) -> list[User]:
+async def _pools_and_nodes(
+    report: Report, wanted: str, kinds: Collection[str], only_pools: tuple[str, ...] | None
+) -> list[User]:
     known = []
     if "pool" in kinds:
-        networks = (await expect_response(report.ask, GetNetworks(), Networks)).networks
-        known += [User("pool", name) for it in networks for name in it.pools if not is_automatic_name(name)]
+        uses = (await expect_response(report.ask, GetPools(only_pools), PoolList)).pools
+        known += [User("pool", use.pool.name) for use in uses if not is_automatic_name(use.pool.name)]
     if "node" in kinds:
         members = await _read_members(report)
         known += [User("node", name) for name, member in members.items() if member or name == wanted]
@@ -158,26 +162,33 @@ async def _find_users(report: Report, name: str, kinds: Collection[str]) -> _Fou
 
 
 async def _find_similar(report: Report, text: str, kinds: Collection[str], known: Collection[User]) -> _Found:
-    """Returns the things whose names, keys or addresses contain a text. It reads all allocations."""
-    holders = report.holders
+    """
+    Returns the things whose names, keys or addresses contain a text.
+
+    A short text can match every allocation, so only those that have the text as a name are kept.
+    """
+    holders, contains_text = report.holders, text_filter(text)
     found: _Found = {}
+
+    def note_user(allocation: Allocation) -> bool:
+        """Adds the user of a matching allocation to `found`, and returns whether to keep the allocation."""
+        user, searched = user_of(allocation.key, dict(allocation.labels)), allocation
+        if len(text) < _ID_CHARACTERS_MIN and user.kind == "pod":  # a container's ID can match by chance
+            searched = allocation._replace(key=user.name, labels=())
+        if user.kind not in kinds or not contains_text(searched):
+            return False
+        found.setdefault(user, [])
+        return allocation.name == text or is_named(user.name, text)
+
     if "service" in kinds and holders.election:
         services = {name for it in (await holders.election.served()).values() for name in it.services}
         known = [*known, *(User("service", name) for name in services)]
     if not set(USER_KINDS).isdisjoint(kinds):
         peers, unanswered = await holders.members.choose_peers(None, everywhere=True)
         holders.note_unanswered(unanswered)
-        for allocation in await holders.listing(GetAllocations(), peers, partial(_resembles, text=text)):
-            if (user := user_in(allocation)).kind in kinds:
-                found.setdefault(user, []).append(allocation)
+        for allocation in await holders.listing(GetAllocations(text=text), peers, note_user):
+            found[user_in(allocation)].append(allocation)
     return {it: [] for it in known if text.casefold() in it.name.casefold()} | found
-
-
-def _resembles(allocation: responses.Allocation, text: str) -> bool:
-    """Returns whether an allocation contains a text, except by chance in a container's ID."""
-    if len(text) < _ID_CHARACTERS_MIN and user_in(allocation).kind == "pod":
-        allocation = {**allocation, "key": user_in(allocation).name, "labels": {}}
-    return contains_text(allocation, text)
 
 
 async def _find_closest(report: Report, name: str, kinds: Collection[str], similar: _Found) -> _Found:

@@ -167,22 +167,43 @@ def test_it_has_the_syntax_of_the_python_of_macos() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("listing", "expected"),
-    [
-        ("echo pod/weaveipam-x", "--namespace=shop exec"),
-        (":", "describe --namespace=shop web"),
-        ("echo Forbidden >&2; exit 1", "describe --namespace=shop web"),
-    ],
+    ("daemons", "expected", "calls"),
+    [("shop", "--namespace=shop exec", 2), ("kube-system", "describe --namespace=shop web", 1)],
 )
 def test_a_namespace_without_daemons_is_that_of_the_command(
-    listing: str, expected: str, tmp_path: Path
+    daemons: str, expected: str, calls: int, tmp_path: Path
 ) -> None:
-    """`describe` then takes one more call of kubectl, and prints its output once."""
+    """`describe` takes one call of kubectl with the default installation, and prints its output once."""
     (tmp_path / "kubectl").write_text(
-        f'#!/bin/sh\ncase "$*" in *"get pods"*) {listing};; *) echo "$*";; esac\n'
+        f'#!/bin/sh\necho >> "$0.calls"\ncase "$1" in --namespace={daemons}) echo "$*";; *) exit 1;; esac\n'
     )
     (tmp_path / "kubectl").chmod(0o755)
     command = [sys.executable, "-I", "-S", kubectl_plugin.__file__, "-n", "shop", "describe", "web"]
+    environ = {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
+
+    done = subprocess.run(command, env=environ, capture_output=True, text=True, check=True)
+
+    assert (1, "") == (done.stdout.count(expected), done.stderr), done.stdout
+    assert calls == (tmp_path / "kubectl.calls").read_text().count("\n")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("listing", "expected"),
+    [
+        ("echo pod/weaveipam-x", "--namespace=shop exec"),
+        (":", "idle-names --namespace=shop"),
+        ("echo Forbidden >&2; exit 1", "idle-names --namespace=shop"),
+    ],
+)
+def test_a_command_that_can_release_first_looks_for_the_daemons(
+    listing: str, expected: str, tmp_path: Path
+) -> None:
+    """A command that must not run twice gets the namespace only if no daemon can be listed there."""
+    cases = f'*--output=name) {listing};; *"get pods"*) echo n1,pod,,True,t;; *) echo "$*";;'
+    (tmp_path / "kubectl").write_text(f'#!/bin/sh\ncase "$*" in {cases} esac\n')
+    (tmp_path / "kubectl").chmod(0o755)
+    command = [sys.executable, "-I", "-S", kubectl_plugin.__file__, "-n", "shop", "idle-names"]
     environ = {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
 
     done = subprocess.run(command, env=environ, capture_output=True, text=True, check=True)

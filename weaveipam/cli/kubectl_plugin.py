@@ -15,6 +15,7 @@ from contextlib import contextmanager
 from contextlib import suppress
 from dataclasses import dataclass
 from dataclasses import field
+from dataclasses import replace
 from difflib import get_close_matches
 from functools import cached_property
 from ipaddress import IPv4Network
@@ -351,20 +352,30 @@ def run_on_any_pod(invocation: Invocation, command: Sequence[str], flags: tuple[
     return process.returncode
 
 
-def assign_namespace(invocation: Invocation) -> None:
-    """Passes `-n NAME` from before the command on to it, unless the daemons are in that namespace."""
+def with_namespace_for_command(invocation: Invocation) -> Invocation | None:
+    """Returns an invocation that passes `-n NAME` on to the command, or None if it cannot be meant for it."""
     command = next(iter(invocation.words), "")
     if invocation.namespace == DEFAULT_NAMESPACE or command not in COMMANDS_WITH_OPTION["--namespace"]:
-        return
+        return None
     if any(argument.partition("=")[0] == "--namespace" for argument in invocation.arguments):
-        return
+        return None
+    at, arguments = invocation.positions[0] + 1, invocation.arguments
+    return replace(
+        invocation,
+        namespace=DEFAULT_NAMESPACE,
+        arguments=[*arguments[:at], f"--namespace={invocation.namespace}", *arguments[at:]],
+        positions=[index + (index >= at) for index in invocation.positions],
+    )
+
+
+def assign_namespace(invocation: Invocation) -> Invocation:
+    """Passes `-n NAME` from before the command on to it, unless the daemons are in that namespace."""
+    passed_on = with_namespace_for_command(invocation)
+    if passed_on is None:
+        return invocation
     # A namespace in which the user may not list pods counts as having no daemons.
     listing = invocation.kubectl("get", "pods", _DAEMON_SELECTOR, "--output=name")
-    if not capture(listing, stderr=subprocess.DEVNULL).stdout:
-        at = invocation.positions[0] + 1
-        invocation.arguments.insert(at, f"--namespace={invocation.namespace}")
-        invocation.positions = [index + (index >= at) for index in invocation.positions]
-        invocation.namespace = DEFAULT_NAMESPACE
+    return invocation if capture(listing, stderr=subprocess.DEVNULL).stdout else passed_on
 
 
 # weaveipam.config.cluster_facts
@@ -2467,8 +2478,12 @@ def run(invocation: Invocation) -> int:
 
 def _describe(invocation: Invocation) -> int:
     """Runs `describe`, which users repeat most and which can safely run twice, by the quickest way."""
-    status = run_on_any_pod(invocation, [*PROGRAM, *invocation.arguments], _terminal_flags())
-    return run(invocation) if status is None else status
+    # A cluster has one set of daemons. If the default namespace has them, `-n` is meant for the command.
+    for attempt in filter(None, (with_namespace_for_command(invocation), invocation)):
+        status = run_on_any_pod(attempt, [*PROGRAM, *attempt.arguments], _terminal_flags())
+        if status is not None:
+            return status
+    return run(assign_namespace(invocation))
 
 
 def _terminal_flags() -> tuple[str, ...]:
@@ -2508,9 +2523,8 @@ def main() -> int:
         if invocation.words[:2] == ["import", "whereabouts"] and "--all-nodes" in invocation.arguments:
             return import_whereabouts(invocation)
         _reject_misspelling(next(iter(invocation.words), ""))
-        assign_namespace(invocation)
         is_describe = invocation.words[:1] == ["describe"] and not invocation.node
-        return _describe(invocation) if is_describe else run(invocation)
+        return _describe(invocation) if is_describe else run(assign_namespace(invocation))
     except PluginError as error:
         note(str(error))
         return error.status

@@ -20,7 +20,7 @@ from weaveipam.kubectl.invocation import (
     note,
     parse,
 )
-from weaveipam.kubectl.pods import assign_namespace, choose_pod, run_on_any_pod
+from weaveipam.kubectl.pods import assign_namespace, choose_pod, run_on_any_pod, with_namespace_for_command
 from weaveipam.kubectl.preflight.command import preflight
 from weaveipam.kubectl.take_over import take_over
 from weaveipam.kubectl.ui import open_ui
@@ -100,8 +100,12 @@ def run(invocation: Invocation) -> int:
 
 def _describe(invocation: Invocation) -> int:
     """Runs `describe`, which users repeat most and which can safely run twice, by the quickest way."""
-    status = run_on_any_pod(invocation, [*PROGRAM, *invocation.arguments], _terminal_flags())
-    return run(invocation) if status is None else status
+    # A cluster has one set of daemons. If the default namespace has them, `-n` is meant for the command.
+    for attempt in filter(None, (with_namespace_for_command(invocation), invocation)):
+        status = run_on_any_pod(attempt, [*PROGRAM, *attempt.arguments], _terminal_flags())
+        if status is not None:
+            return status
+    return run(assign_namespace(invocation))
 
 
 def _terminal_flags() -> tuple[str, ...]:
@@ -141,9 +145,8 @@ def main() -> int:
         if invocation.words[:2] == ["import", "whereabouts"] and "--all-nodes" in invocation.arguments:
             return import_whereabouts(invocation)
         _reject_misspelling(next(iter(invocation.words), ""))
-        assign_namespace(invocation)
         is_describe = invocation.words[:1] == ["describe"] and not invocation.node
-        return _describe(invocation) if is_describe else run(invocation)
+        return _describe(invocation) if is_describe else run(assign_namespace(invocation))
     except PluginError as error:
         note(str(error))
         return error.status

@@ -6,6 +6,7 @@ import subprocess
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import NamedTuple
 
 from weaveipam.kubectl.invocation import (
@@ -110,17 +111,27 @@ def run_on_any_pod(invocation: Invocation, command: Sequence[str], flags: tuple[
     return process.returncode
 
 
-def assign_namespace(invocation: Invocation) -> None:
-    """Passes `-n NAME` from before the command on to it, unless the daemons are in that namespace."""
+def with_namespace_for_command(invocation: Invocation) -> Invocation | None:
+    """Returns an invocation that passes `-n NAME` on to the command, or None if it cannot be meant for it."""
     command = next(iter(invocation.words), "")
     if invocation.namespace == DEFAULT_NAMESPACE or command not in COMMANDS_WITH_OPTION["--namespace"]:
-        return
+        return None
     if any(argument.partition("=")[0] == "--namespace" for argument in invocation.arguments):
-        return
+        return None
+    at, arguments = invocation.positions[0] + 1, invocation.arguments
+    return replace(
+        invocation,
+        namespace=DEFAULT_NAMESPACE,
+        arguments=[*arguments[:at], f"--namespace={invocation.namespace}", *arguments[at:]],
+        positions=[index + (index >= at) for index in invocation.positions],
+    )
+
+
+def assign_namespace(invocation: Invocation) -> Invocation:
+    """Passes `-n NAME` from before the command on to it, unless the daemons are in that namespace."""
+    passed_on = with_namespace_for_command(invocation)
+    if passed_on is None:
+        return invocation
     # A namespace in which the user may not list pods counts as having no daemons.
     listing = invocation.kubectl("get", "pods", _DAEMON_SELECTOR, "--output=name")
-    if not capture(listing, stderr=subprocess.DEVNULL).stdout:
-        at = invocation.positions[0] + 1
-        invocation.arguments.insert(at, f"--namespace={invocation.namespace}")
-        invocation.positions = [index + (index >= at) for index in invocation.positions]
-        invocation.namespace = DEFAULT_NAMESPACE
+    return invocation if capture(listing, stderr=subprocess.DEVNULL).stdout else passed_on

@@ -314,6 +314,29 @@ def test_histories_are_shared_with_the_previous_release(make_hosts: MakeHosts, p
         assert [] == found["unanswered"]
 
 
+def test_filters_give_the_same_results_with_the_previous_release(
+    make_hosts: MakeHosts, previous: Path
+) -> None:
+    """A member may ignore the filter of a query, and a daemon may reject that of a client."""
+    a, b, _ = make_hosts("ab")
+    run({a: None, b: previous})
+    create_pool(a, 1, [b])
+    for host in (a, b):
+        host.allocate(f"web-{host.name}", labels={"namespace": "shop"})
+        host.allocate(f"db-{host.name}")
+
+    assert ["pods"] == [pool["name"] for pool in a.ask("GET", "/v1/cluster/pools?name=pods")["pools"]]
+    for host in (a, b):
+        found = host.ask("GET", "/v1/cluster/allocations?search=WEB")["allocations"]
+        assert ["web-a", "web-b"] == sorted(allocation["key"] for allocation in found)
+        assert 4 == len(host.ask("GET", "/v1/cluster/describe/pods?kind=pool")["addresses"])
+        with Client(host.socket) as client:
+            assert "pods" == client.pool("pods").name
+        command = partial(forks.run, "--socket", host.socket, "-o", "name")
+        assert f"web-{host.name}\n" == command("allocations", "--namespace", "shop").stdout
+        assert "pods\n" == command("pool", "show", "pods").stdout
+
+
 def test_a_daemon_goes_back_to_the_previous_release(make_hosts: MakeHosts, previous: Path) -> None:
     """A daemon that is rolled back to the previous release keeps its identity, allocations and names."""
     a, b, c = hosts = make_hosts("abc")

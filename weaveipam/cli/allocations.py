@@ -14,9 +14,19 @@ from typing import TYPE_CHECKING, Literal
 import click
 
 from ring.address import Family, format_address, parse_address, parse_range
-from weaveipam.cli.cluster_requests import ask_cluster
-from weaveipam.cli.common import Failure, ask, common, note, output_format, reads_bundle, require_nonempty
+from weaveipam.cli.cluster_requests import ask_cluster, stream_cluster
+from weaveipam.cli.common import (
+    Failure,
+    ask,
+    common,
+    note,
+    output_format,
+    reads_bundle,
+    require_nonempty,
+    stream_list,
+)
 from weaveipam.cli.completion import complete_key, complete_member, complete_network, complete_pool
+from weaveipam.cli.listing_output import emit_list
 from weaveipam.cli.output import Row, Table, emit, printable
 from weaveipam.cli.watch_and_wait import watchable
 from weaveipam.client import api
@@ -70,16 +80,12 @@ def allocations(*, pool: str | None, namespace: str | None, node: str | None, ev
     if everywhere and node is not None:
         raise click.UsageError("use either --all or --node")
     if everywhere or node is not None:
-        entries = ask_cluster(api.cluster_allocations(pool=pool, namespace=namespace, node=node))[
-            "allocations"
-        ]
+        entries = stream_cluster(api.cluster_allocations(pool=pool, namespace=namespace, node=node))
     else:
-        entries = ask(api.allocations(pool))
+        entries = stream_list(api.allocations(pool).filtering(namespace=namespace))
         if namespace is not None:
-            entries = [
-                allocation for allocation in entries if allocation["labels"].get("namespace") == namespace
-            ]
-    emit(entries, Table(LIST_COLUMNS, list(allocation_rows(entries))))
+            entries = (entry for entry in entries if entry["labels"].get("namespace") == namespace)
+    emit_list(entries, lambda batch: Table(LIST_COLUMNS, list(allocation_rows(batch))))
 
 
 @common(
@@ -132,7 +138,7 @@ def point_to_describe(*arguments: str) -> None:
 
 def _describe_special_use(name: str, address: tuple[Family, int]) -> str | None:
     """Returns the `SPECIAL_USES` text for an address in the pool `name`, or None if it can be allocated."""
-    pools = [pool for pool in ask(api.POOLS) if pool["name"] == name]
+    pools = ask(api.pools_named(name))
     for field, use in SPECIAL_USES.items():
         ranges = [parse_range(text) for pool in pools for text in pool[field]]
         if any(family is address[0] and address[1] in addresses for family, addresses in ranges):

@@ -7,15 +7,23 @@ did not reply in the `unanswered` field.
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, TypeVar
 
-from weaveipam.cli.common import ask, ask_with_consensus, note
+from weaveipam.cli.common import ask, ask_with_consensus, note, stream_allocations
 from weaveipam.client import api
 from weaveipam.client.silent_members import names_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
 if TYPE_CHECKING:
-    from weaveipam.client.responses import ClusterAllocations, ClusterFinding, ClusterPools, History
+    from weaveipam.client.responses import (
+        Allocation,
+        ClusterAllocations,
+        ClusterFinding,
+        ClusterPools,
+        History,
+        SilentMember,
+    )
 
 
 R = TypeVar("R", bound="ClusterAllocations | ClusterFinding | ClusterPools | History")
@@ -28,10 +36,21 @@ def ask_cluster(call: api.Call[R]) -> R:
     If some members did not respond, prints a warning with their names on standard error.
     """
     document = ask(call)
-    if document["unanswered"]:
-        silent = names_of(document["unanswered"])
-        note(f"the result may be incomplete: no response from {silent}")
+    warn_if_incomplete(document["unanswered"])
     return document
+
+
+def stream_cluster(call: api.Call[ClusterAllocations]) -> Iterator[Allocation]:
+    """Yields the allocations of a cluster-wide listing as they arrive, and then warns like `ask_cluster`."""
+    unanswered: list[SilentMember] = []
+    yield from stream_allocations(call, unanswered)
+    warn_if_incomplete(unanswered)
+
+
+def warn_if_incomplete(unanswered: Sequence[SilentMember]) -> None:
+    """Prints a warning if some members did not respond."""
+    if unanswered:
+        note(f"the result may be incomplete: no response from {names_of(unanswered)}")
 
 
 def require_current_pools(timeout_s: float) -> None:

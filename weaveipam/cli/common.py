@@ -30,7 +30,7 @@ from weaveipam.cli.flags import (
     common_options,
     timeout_option,
 )
-from weaveipam.client.errors import DaemonError, RefusedError, UnreachableError
+from weaveipam.client.errors import DaemonError, InvalidRequestError, RefusedError, UnreachableError
 from weaveipam.core.protocol.text import decode_text
 from weaveipam.core.protocol.wording import SECONDS
 from weaveipam.errors import WeaveipamError
@@ -225,7 +225,22 @@ def ask(call: Call[T]) -> T:
     if bundle is not None:
         return _ask_bundle(bundle, call)
     with _convert_client_errors():
-        return call.read(client().ask(call.method, call.target, call.body, call.waits_s))
+        try:
+            return call.read(client().ask(call.method, call.target, call.body, call.waits_s))
+        except InvalidRequestError as error:
+            return ask(call.fall_back(error))
+
+
+def stream_list(call: Call[list[T]]) -> Iterator[T]:
+    """Yields the entries of a list as they arrive, without `call.read`. Raises the same errors as `ask`."""
+    if reads_bundle():
+        yield from ask(call)
+        return
+    with _convert_client_errors():
+        try:
+            yield from (entry for _, entry in client().entries(call.target))
+        except InvalidRequestError as error:
+            yield from stream_list(call.fall_back(error))
 
 
 def stream_allocations(
@@ -272,7 +287,7 @@ def _ask_bundle(file: str, call: Call[T]) -> T:
     from weaveipam.client.bundle import BundleError, read_bundle  # noqa: PLC0415 - slow to import
 
     with failing_on(BundleError):
-        return call.read(read_bundle(file).ask(call.method, call.target))
+        return call.read(read_bundle(file).ask(call.method, call.unfiltered or call.target))
 
 
 def ask_with_consensus(call: Call[T]) -> T:

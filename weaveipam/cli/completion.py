@@ -36,18 +36,22 @@ def completion(shell: str) -> None:
 
 
 def _complete(
-    list_names: Callable[[], list[str]], context: click.Context, _param: click.Parameter, prefix: str
+    list_names: Callable[[str], list[str]], context: click.Context, _param: click.Parameter, prefix: str
 ) -> list[str]:
-    """Returns the names from `list_names` that start with `prefix`."""
+    """Returns the names that start with `prefix`. `list_names` gets the prefix, but may ignore it."""
     try:
         with context.scope(cleanup=False):  # gives `ask` access to --socket and --host
-            names = dict.fromkeys(list_names())
+            names = dict.fromkeys(list_names(prefix))
     except click.ClickException:
         return []  # an error message would garble the line that the user is typing
     return [name for name in names if name.startswith(prefix)][:SHOWN_MAX]
 
 
-complete_pool: Complete = partial(_complete, lambda: [pool["name"] for pool in ask(api.POOLS)])
-complete_member: Complete = partial(_complete, lambda: [member["name"] for member in ask(api.MEMBERS)])
-complete_network: Complete = partial(_complete, lambda: [network["name"] for network in ask(api.NETWORKS)])
-complete_key: Complete = partial(_complete, lambda: [entry["key"] for entry in ask(api.allocations())])
+def _list_keys(prefix: str) -> list[str]:
+    return [entry["key"] for entry in ask(api.allocations().filtering(prefix=prefix, limit=SHOWN_MAX))]
+
+
+complete_pool: Complete = partial(_complete, lambda _: [pool["name"] for pool in ask(api.POOLS)])
+complete_member: Complete = partial(_complete, lambda _: [member["name"] for member in ask(api.MEMBERS)])
+complete_network: Complete = partial(_complete, lambda _: [network["name"] for network in ask(api.NETWORKS)])
+complete_key: Complete = partial(_complete, _list_keys)

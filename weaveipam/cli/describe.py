@@ -43,7 +43,7 @@ OTHER_COLUMNS = "address pool used_by node? interface? assignment? standby? stat
 @click.command()
 @click.argument("words", metavar="[KIND] NAME", nargs=-1, required=True)
 @click.option("-n", "--namespace", metavar="NAME", help="The namespace of a Service, pod or claim.")
-@click.option("--all", "in_full", is_flag=True, help="Print long lists in full.")
+@click.option("--all", "in_full", is_flag=True, help="Print up to 10,000 entries of each list.")
 def describe(*, words: Sequence[str], namespace: str | None, in_full: bool) -> None:
     """
     Show all about a pool, Service, pod, node, address, claim, container or key.

@@ -16,8 +16,16 @@ from typing import TYPE_CHECKING
 import click
 
 from weaveipam.cli.allocations import allocation_rows
-from weaveipam.cli.cluster_requests import ask_cluster
-from weaveipam.cli.common import Failure, ask, common, note, parse_duration, require_nonempty
+from weaveipam.cli.cluster_requests import warn_if_incomplete
+from weaveipam.cli.common import (
+    Failure,
+    ask,
+    common,
+    note,
+    parse_duration,
+    require_nonempty,
+    stream_allocations,
+)
 from weaveipam.cli.output import Table, emit
 from weaveipam.client import api
 from weaveipam.client.names import NAMED_RANGE
@@ -72,17 +80,19 @@ def idle_names(*, namespace: str | None, older_than: int | None, release: bool) 
     """
     if release and namespace is None and older_than is None:
         raise click.UsageError("--release requires a filter: add --namespace or --older-than")
-    listing = ask_cluster(api.cluster_allocations(within=NAMED_RANGE))
+    unanswered: list[responses.SilentMember] = []
     names: list[IdleName] = [
         {**entry, "age_seconds": _age_s(entry)}
-        for entry in sorted(listing["allocations"], key=lambda entry: entry["key"])
+        for entry in stream_allocations(api.cluster_allocations(within=NAMED_RANGE), unanswered)
         if entry["key"].startswith(f"{IDLE_NAME_PREFIX}{namespace}/" if namespace else IDLE_NAME_PREFIX)
         # Skip the names of IPAMClaims, which are released together with their claim.
         if not entry["key"].startswith(IDLE_NAME_PREFIX + CLAIM)
     ]
+    names.sort(key=lambda entry: entry["key"])
+    warn_if_incomplete(unanswered)
     if older_than:
         names = _older_than(names, older_than)
-    silent = {member["name"]: member for member in listing["unanswered"] if not member.get("earlier")}
+    silent = {member["name"]: member for member in unanswered if not member.get("earlier")}
     if release:
         names = list(_release_names(names, silent))
     rows = [

@@ -8,9 +8,11 @@ string such as `{" "}`, or `{range PATH}`, which repeats everything up to `{end}
 from __future__ import annotations
 
 import ast
+import gc
 import json
 import re
-from collections.abc import Iterator
+import sys
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple, TypeAlias
 
 import jsonpath
@@ -32,6 +34,10 @@ _TOKEN = re.compile(rf"\{{\s*((?:{_QUOTED}|[^{{}}\"'])*?)\s*\}}|([^{{}}]+)")
 """Matches either an expression in braces (group 1) or a run of literal text (group 2)."""
 _DOTTED = re.compile(r"\.((?:[^.\[\]\\\s]|\\.)*\\\.(?:[^.\[\]\\\s]|\\.)*)")
 """Matches a field whose name contains dots, each of which is escaped with a backslash."""
+_PER_ENTRY = re.compile(r"\$(\[\*\]|\[\?|\.\.\['|\[')[^$]*")
+"""Matches a normalized path that treats each entry of a list on its own, such as `$[*]['key']`."""
+_LEADING = re.compile(r"\$\[(?:\d*:)?(?P<last>\d+)(?::\d+)?\][^$]*")
+"""Matches a normalized path that reads only the start of a list, such as `$[0]['key']` or `$[:5:1]`."""
 
 
 def parse_template(text: str) -> list[Element]:
@@ -51,6 +57,56 @@ def parse_template(text: str) -> list[Element]:
 def fill_template(elements: list[Element], document: object) -> str:
     """Renders a parsed template for a JSON document. Missing fields produce no output."""
     return "".join(_fill(elements, document))
+
+
+def fill_from_batches(elements: list[Element], batches: Iterable[Sequence[object]]) -> Iterator[str]:
+    """
+    Renders a parsed template for a list that arrives in batches, and yields the parts of the text.
+
+    The output of the first path is yielded as the batches arrive. That of later paths has to wait for it.
+    """
+    renderers = [*map(_ListRenderer, elements)]
+    first_path = next((index for index, it in enumerate(elements) if not isinstance(it, str)), len(elements))
+    for batch in batches:
+        for renderer in renderers:
+            renderer.add(batch)
+        for renderer in renderers[: first_path + 1]:
+            yield from renderer.take()
+        gc.collect()  # the library's matches form cycles, which would keep many batches alive
+    for renderer in renderers:
+        yield from renderer.finish()
+
+
+class _ListRenderer:
+    """Renders one top-level element for a list, and keeps only the entries that its path needs together."""
+
+    def __init__(self, element: Element) -> None:
+        self._element = element
+        self._texts = [element] if isinstance(element, str) else []
+        self._entries: list[object] = []
+        self._separator = ""
+        path = str(element.path if isinstance(element, Repeated) else element)
+        self._is_per_entry = isinstance(element, str) or _PER_ENTRY.fullmatch(path) is not None
+        leading = _LEADING.fullmatch(path)
+        self._entries_max = int(leading["last"]) + 1 if leading else sys.maxsize
+
+    def add(self, batch: Sequence[object]) -> None:
+        if not self._is_per_entry:
+            self._entries += batch[: self._entries_max - len(self._entries)]
+        elif isinstance(self._element, Repeated):
+            self._texts.append(fill_template([self._element], batch))
+        elif not isinstance(self._element, str) and (values := _find_values(self._element, batch)):
+            self._texts.append(self._separator + " ".join(map(_format_value, values)))
+            self._separator = " "
+
+    def take(self) -> list[str]:
+        """Returns the text that has been rendered since the last call."""
+        texts, self._texts = self._texts, []
+        return texts
+
+    def finish(self) -> list[str]:
+        """Returns the remaining text, after the last batch."""
+        return self.take() if self._is_per_entry else [fill_template([self._element], self._entries)]
 
 
 def _parse(text: str, position: int, *, is_repeated: bool) -> tuple[list[Element], int]:

@@ -12,7 +12,8 @@ import os
 import re
 import sys
 import time
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import zip_longest
 from shutil import get_terminal_size
@@ -91,8 +92,15 @@ def emit(document: object, *tables: Table, facts: Mapping[str, object] | None = 
     Raises:
         Failure: standard output cannot be written.
     """
-    try:
+    with writing_output():
         _print(document, tables, facts or {})
+
+
+@contextmanager
+def writing_output() -> Iterator[None]:
+    """Flushes standard output at the end, and raises `Failure` if it cannot be written."""
+    try:
+        yield
         sys.stdout.flush()
     except BrokenPipeError:
         raise  # the reader has closed the pipe, so click exits without a message
@@ -104,6 +112,8 @@ def emit(document: object, *tables: Table, facts: Mapping[str, object] | None = 
 
 def printable(text: str) -> str:
     """Escapes unprintable characters, so that control sequences in a key cannot reach the terminal."""
+    if text.isprintable():
+        return text
     return "".join(
         character if character.isprintable() else character.encode("unicode_escape").decode()
         for character in text
@@ -117,16 +127,28 @@ def print_progress(line: str, last: str) -> str:
     return line
 
 
+def format_json(document: object) -> str:
+    """Returns a document in the `json` format, without the final newline."""
+    return json.dumps(document, indent=2, sort_keys=True)
+
+
+def format_yaml(document: object) -> str:
+    """Returns a document in the `yaml` format."""
+    import yaml  # noqa: PLC0415 - slow to import, and rarely used
+
+    return yaml.safe_dump(document, sort_keys=True, allow_unicode=True)
+
+
 def _print(document: object, tables: Sequence[Table], facts: Mapping[str, object]) -> None:
     match output_format():
         case "json":
-            print(json.dumps(document, indent=2, sort_keys=True))
+            print(format_json(document))
         case "yaml":
-            import yaml  # noqa: PLC0415 - slow to import, and rarely used
-
-            print(yaml.safe_dump(document, sort_keys=True, allow_unicode=True), end="")
+            print(format_yaml(document), end="")
+        case "name" if "name" in facts:
+            print(_format_cell(facts["name"]))
         case "name":
-            _print_names(tables, facts)
+            print_names(tables[:1])
         case format_name if format_name.startswith(JSONPATH):
             from weaveipam.cli.jsonpath_template import fill_template, parse_template  # noqa: PLC0415 - slow to import
 
@@ -141,18 +163,20 @@ def _print(document: object, tables: Sequence[Table], facts: Mapping[str, object
                 _print_table(table, wide=format_name == "wide")
 
 
-def _print_names(tables: Sequence[Table], facts: Mapping[str, object]) -> None:
-    """Prints the `name` format for use in scripts: the names, or else the keys or the first column."""
-    if "name" in facts:
-        print(_format_cell(facts["name"]))
-        return
-    for table in tables[:1]:
+def print_names(parts: Iterable[Table]) -> None:
+    """
+    Prints the `name` format for use in scripts: the names, or else the keys or the first column.
+
+    `parts` are the parts of one table. Each name is printed once, so the names stay in memory.
+    """
+    printed: set[str] = set()
+    for table in parts:
         columns = [column.rstrip("+?") for column in table.columns.split()]
         name_column = next((column for column in ("name", "key") if column in columns), columns[0])
-        for name in dict.fromkeys(
-            _format_cell(row[name_column]) for row in table.rows if row.get(name_column)
-        ):
-            print(name)
+        for name in (_format_cell(row[name_column]) for row in table.rows if row.get(name_column)):
+            if name not in printed:
+                printed.add(name)
+                print(name)
 
 
 def _print_facts(facts: Mapping[str, object]) -> None:
@@ -162,37 +186,51 @@ def _print_facts(facts: Mapping[str, object]) -> None:
 
 
 def _print_table(table: Table, *, wide: bool) -> None:
+    if wide or not sys.stdout.isatty():
+        print_plain_tables([table], wide=wide)
+        return
+    fields, numeric = _choose_columns(table, wide=False)
+    _print_rich([field.upper() for field in fields], _format_rows(table, fields, wide=False), numeric)
+
+
+def _choose_columns(table: Table, *, wide: bool) -> tuple[list[str], list[bool]]:
+    """Returns the fields to show, and whether each one contains only numbers."""
     fields = [
         column.rstrip("+?") for column in table.columns.split() if wide or _is_shown(column, table.rows)
     ]
-    headers = [field.upper() for field in fields]
-    write = _format_cell if wide else _format_short_cell
-    rows = [[write(row.get(field)) for field in fields] for row in table.rows]
     numeric = [
         bool(table.rows) and all(type(row.get(field)) in {int, float} for row in table.rows)
         for field in fields
     ]
-    if sys.stdout.isatty() and not wide:
-        _print_rich(headers, rows, numeric)
-    else:
-        _print_plain(headers, rows, numeric)
+    return fields, numeric
+
+
+def _format_rows(table: Table, fields: Sequence[str], *, wide: bool) -> list[list[str]]:
+    write = _format_cell if wide else _format_short_cell
+    return [[write(row.get(field)) for field in fields] for row in table.rows]
 
 
 def _is_shown(column: str, rows: Sequence[Row]) -> bool:
     return column[-1] not in "+?" or (column[-1] == "?" and any(row.get(column[:-1]) for row in rows))
 
 
-def _print_plain(headers: list[str], rows: list[list[str]], numeric: list[bool]) -> None:
-    lines = [headers]
-    for row in rows:
-        lines += map(list, zip_longest(*(cell.split("\n") for cell in row), fillvalue=""))
-    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
-    for row in lines:
-        cells = (
-            cell.rjust(width) if right else cell.ljust(width)
-            for cell, width, right in zip(row, widths, numeric, strict=True)
-        )
-        print("  ".join(cells).rstrip())
+def print_plain_tables(parts: Iterable[Table], *, wide: bool) -> None:
+    """Prints the parts of one table. The first part determines the columns, and later ones can widen them."""
+    fields: list[str] = []
+    for table in parts:
+        lines: list[Sequence[str]] = []
+        if not fields:
+            fields, numeric = _choose_columns(table, wide=wide)
+            widths, lines = [0] * len(fields), [[field.upper() for field in fields]]
+        for row in _format_rows(table, fields, wide=wide):
+            lines += zip_longest(*(cell.split("\n") for cell in row), fillvalue="")
+        widths = [max([width, *map(len, cells)]) for width, *cells in zip(widths, *lines, strict=True)]
+        for line in lines:
+            padded = (
+                cell.rjust(width) if right else cell.ljust(width)
+                for cell, width, right in zip(line, widths, numeric, strict=True)
+            )
+            print("  ".join(padded).rstrip())
 
 
 def _print_rich(headers: list[str], rows: list[list[str]], numeric: list[bool]) -> None:

@@ -209,10 +209,10 @@ def show(*, name: str) -> None:
     In JSON and YAML output, the "cluster" field has the cluster-wide counts, and the other fields describe
     only this daemon.
     """
-    matches = [pool for pool in ask(api.POOLS) if pool["name"] == name]
+    matches = ask(api.pools_named(name))
     if not matches:
         raise Failure(f"no-such-pool: there is no pool {name}. To list the pools: weaveipam pools")
-    counted = with_counts(matches, read_cluster_counts())
+    counted = with_counts(matches, read_cluster_counts(name))
     emit(counted[0], Table(POOL_COLUMNS, cluster_rows(counted)), *node_tables(counted))
     point_to_describe("pool", name)
 

@@ -42,10 +42,14 @@ def without_name_pools(pools: Iterable[CountedPool]) -> list[CountedPool]:
     return [pool for pool in pools if not are_name_addresses(pool["ranges"])]
 
 
-def read_cluster_counts() -> list[responses.ClusterPool]:
-    """Returns the cluster-wide counts of all pools. If they are unavailable, prints why and returns `[]`."""
+def read_cluster_counts(name: str | None = None) -> list[responses.ClusterPool]:
+    """
+    Returns the cluster-wide counts of all pools, or at least those of the pool `name`.
+
+    If they are unavailable, prints why and returns `[]`.
+    """
     try:
-        return ask_cluster(api.usage())["pools"]
+        return ask_cluster(api.usage().filtering(name=name))["pools"]
     except Unreachable:
         raise
     except Failure as failure:

@@ -14,7 +14,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypedDict, TypeVar
 
-from weaveipam.client.sync_transport import target_of
+from weaveipam.client.errors import InvalidRequestError
+from weaveipam.client.sync_transport import query_of, target_of
 from weaveipam.core.protocol.durable_default import is_durable_by_default
 
 if TYPE_CHECKING:  # not imported at run time, so that commands start faster
@@ -37,11 +38,31 @@ class Call(NamedTuple, Generic[T_co]):
     """How many seconds the daemon may wait before it responds, or None if it uses its default."""
     not_found: T_co | None = None
     """The result to return if the daemon responds with `not-found`. If it is None, the error is raised."""
+    unfiltered: str | None = None
+    """
+    The target without the filters that `read` or the caller applies too, if `target` has any.
+
+    Support bundles are asked for this target. COMPAT(0.13.0, running): so is a daemon that rejects `target`.
+    """
 
     @property
     def waits_s(self) -> float:
         """Seconds to add to the client's timeout, because the daemon may spend them waiting."""
         return self.wait_s if self.wait_s and 0 < self.wait_s <= WAIT_S_MAX else 0.0
+
+    def filtering(self, **filters: object) -> Call[T_co]:
+        """Returns the request with filters that only make it cheaper. Those that are None are omitted."""
+        query = query_of(**{name: str(value) for name, value in filters.items() if value is not None})
+        if not query:
+            return self
+        target = self.target + (f"&{query[1:]}" if "?" in self.target else query)
+        return self._replace(target=target, unfiltered=self.target)
+
+    def fall_back(self, error: InvalidRequestError) -> Call[T_co]:
+        """Returns the unfiltered request after the daemon has rejected this one, or raises `error`."""
+        if self.unfiltered is None:
+            raise error
+        return self._replace(target=self.unfiltered, unfiltered=None)
 
     def allowing(self, wait_s: float) -> Call[T_co]:
         """Returns the same request, but with `wait_s` seconds added to the client's default timeout."""
@@ -239,6 +260,12 @@ def replicas(node: str, wait_s: float) -> Call[list[responses.Allocation]]:
 
 POOLS: Call[list[responses.Pool]] = _call("GET", "pools")
 NETWORKS: Call[list[responses.Network]] = _call("GET", "networks")
+
+
+def pools_named(name: str) -> Call[list[responses.Pool]]:
+    """Lists the pool with this name, or nothing if it does not exist."""
+    call = POOLS._replace(read=lambda pools: [pool for pool in pools if pool["name"] == name])
+    return call.filtering(name=name)
 
 
 def usage(wait_s: float | None = None) -> Call[responses.ClusterPools]:

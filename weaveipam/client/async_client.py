@@ -16,7 +16,7 @@ from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 from weaveipam.client import operations
 from weaveipam.client.api import Call
 from weaveipam.client.async_transport import AsyncTransport
-from weaveipam.client.errors import DaemonError, NotFoundError
+from weaveipam.client.errors import DaemonError, InvalidRequestError, NotFoundError
 from weaveipam.client.operations import Listing
 from weaveipam.client.results import Allocation, Change
 from weaveipam.client.runner import RETRY_S, Retries, check_timeouts, copy_signature, endpoint_of
@@ -98,6 +98,8 @@ class AsyncClient:
         """Executes a call and returns its parsed result."""
         try:
             return call.read(await self._send_call(call))
+        except InvalidRequestError as error:
+            return await self._run(call.fall_back(error))
         except NotFoundError:
             if call.not_found is None:
                 raise

@@ -298,7 +298,7 @@ def describe(
         name: An IP address, or the name of a pool, Service, pod, node, claim, container or key. If several
             things match, the result has no `subject`, and lists them in `matches`.
         kind: What the name refers to, such as `service` or `pool`. Defaults to anything.
-        full: Whether to return long lists in full.
+        full: Whether to return up to 10,000 entries of each list.
         wait: Seconds that the daemon waits for other daemons to respond. Defaults to 2.
 
     Raises:
@@ -432,7 +432,7 @@ def pool(name: str) -> Call[Pool]:
         detail = f"there is no pool {name}. To list the pools: weaveipam pools"
         raise NoSuchPoolError(Reason.NO_SUCH_POOL.value, detail)
 
-    return call(read, "GET", "pools", wait=None)
+    return call(read, "GET", "pools", wait=None).filtering(name=name)
 
 
 def usage(*, wait: float | None = None) -> Call[list[PoolUsage]]:

@@ -32,6 +32,7 @@ CLOSED = "the client is closed. Create a new one"
 LINE_BYTES_MAX = 8190
 """The longest URL or header that the daemon accepts."""
 TOO_LONG = f"the URL or a header has over {LINE_BYTES_MAX} bytes. A key can have at most 512 bytes of UTF-8"
+WHOLE_LIST = "$"
 
 _DECODER = json.JSONDecoder()
 _BEFORE_NAME = re.compile(r"[\s{,]*")
@@ -82,8 +83,8 @@ class Transport:
         """
         Streams a response whose values are lists, and yields each list's name with each of its entries.
 
-        Entries are yielded as they arrive, so the response does not have to fit in memory. The errors are the
-        same as for `ask`.
+        Entries are yielded as they arrive, so the response does not have to fit in memory. A response that is
+        itself a list has the name `WHOLE_LIST`. The errors are the same as for `ask`.
         """
         with self._send("GET", target, None, waits_s) as response:
             parser = ListParser()
@@ -141,12 +142,13 @@ class Transport:
 
 
 class ListParser:
-    """An incremental parser for a JSON object whose values are lists of objects."""
+    """An incremental parser for a JSON list of objects, or for an object whose values are such lists."""
 
     def __init__(self) -> None:
         self._buffer = ""
         self._name = ""
         """The name of the list that is being parsed. Empty between lists."""
+        self._is_at_start = True
         self.is_done = False
 
     def feed(self, piece: bytes) -> Iterator[tuple[str, Any]]:
@@ -159,11 +161,14 @@ class ListParser:
         if not piece:
             raise ValueError("the response is truncated")
         text, offset = self._buffer + piece.decode("ascii"), 0
+        if self._is_at_start and text.startswith("["):
+            self._name = WHOLE_LIST
+        self._is_at_start = False
         while not self.is_done:
             skipped = (_BEFORE_ENTRY if self._name else _BEFORE_NAME).match(text, offset)
             offset = offset if skipped is None else skipped.end()
             if text[offset : offset + 1] == ("]" if self._name else "}"):
-                self.is_done = not self._name  # the whole object has ended, not just one list
+                self.is_done = self._name in {"", WHOLE_LIST}  # the whole response has ended
                 self._name = ""
                 offset += 1
                 continue

@@ -7,7 +7,7 @@ import pytest
 from simulations.bench.registry import BENCHMARKS
 from simulations.bench.run_benchmark import run_benchmark
 
-QUICK = ("allocating", "backup", "durable", "flood", "pausing", "ring", "sealing")
+QUICK = ("allocating", "backup", "durable", "flood", "pausing", "queries", "ring", "sealing")
 
 
 @pytest.mark.nightly

@@ -350,6 +350,13 @@ def test_a_hash_sign_in_the_first_column_is_data(separator: str, heading: str, r
     assert summary(text) == (["a", "b"], [], [])
 
 
+def test_a_row_with_a_hash_sign_can_have_several_lines() -> None:
+    """A comment with a quote does not swallow the next row."""
+    text = 'Rack,IP,Name,Note\n#2,10.0.0.1,a,"one\ntwo"\n# 19" rack, "old\nA,10.0.0.2,b,'
+
+    assert summary(text) == (["a", "b"], [], [])
+
+
 @pytest.mark.parametrize(
     ("text", "mentioned"),
     [

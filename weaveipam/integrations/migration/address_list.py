@@ -45,6 +45,8 @@ _TAB_COMMENT = re.compile(r"\t *#(?!\d).*")
 _HEADER_COMMENT = re.compile(r'(?<=\s)#(?![,;\t"]).*')
 """Matches the comment of a header, but neither the heading `#` nor the end of `Rack #`."""
 _HASH_HEADING = re.compile(r"\s*#\w*[,;\t]")
+_CONTINUED_ROW = re.compile(r'\s*#\w+(?:[,;\t][^"]*)?[,;\t]"[^"]*$')
+"""Matches a row such as `#2,"a`, whose quoted cell continues on the next line."""
 _SINGLE_CELL = re.compile(r'[\s,;]*+(?:"[^"]*"|[^\t,;]+)[\s,;]*')
 _BLANK = re.compile(r'(?:[\s,;]|"")*')
 
@@ -77,7 +79,7 @@ class _Line(Row):
 
     @property
     def is_comment(self) -> bool:
-        return self.text.lstrip().startswith("#")
+        return self.text.lstrip().startswith("#") and not _CONTINUED_ROW.match(self.text)
 
     @property
     def has_one_cell(self) -> bool:

@@ -111,6 +111,16 @@ def test_an_address_stays_while_it_forwards() -> None:
     assert takes(segment) == "ba"
 
 
+def test_an_address_stays_with_another_load_balancers_speaker() -> None:
+    """After a move, both nodes would respond for it."""
+    segment = Segment("ab")
+    segment.add_service("web", "b")
+    segment.speakers[segment.addresses["web"]] = "a"
+    segment.run(WAIT_S)
+
+    assert takes(segment) == "a"
+
+
 def test_preferred_nodes_get_their_addresses_back() -> None:
     """Another node takes over at a failure."""
     segment = Segment("ab")

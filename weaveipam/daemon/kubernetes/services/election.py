@@ -460,7 +460,7 @@ class NodeElection:
             why = segment.why_none or self._explain_no_node(address, services)
             return choice._replace(why=why, reason="NoNode")
         if self._inherits(choice.address, services, segment, node):
-            node = self._me
+            node, choice = self._me, choice._replace(is_inherited=True)
         choice = choice._replace(
             chosen=node,
             device=segment.devices[node],

@@ -26,6 +26,8 @@ DOUBLINGS_MAX = 7
 """How often that time doubles for an address that keeps coming back, because its home or its pod flaps."""
 MEMORY_S = 86_400.0
 """Seconds after an address's last offer at which its wait is `SETTLE_S` again."""
+INHERITED_S = 86_400.0
+"""Seconds for which an address stays with another load balancer's node, which may still respond for it."""
 OFFER_S = 5.0
 """Seconds for which an offer stands. That suffices for a move, so a node gives up one address at a time."""
 
@@ -123,8 +125,13 @@ class HomeMoves:
         self._waiting: dict[str, tuple[float, str]] = {}
         """For each address that may move, when it is due, and its home."""
         self._recent: dict[str, _Offers] = {}
+        self._inherited_until: dict[str, float] = {}
         self._next_at = -math.inf
         """When the latest offer ends."""
+
+    def note_inherited(self, address: str, now: float) -> None:
+        """Notes that this node is about to take an address from another load balancer on this node."""
+        self._inherited_until[address] = now + INHERITED_S
 
     def step(self, homes: Mapping[str, str | None], now: float, *, is_taken: bool) -> None:
         """
@@ -161,4 +168,4 @@ class HomeMoves:
     def _wait_s(self, address: str, now: float) -> float:
         recent = self._recent.get(address, _Offers())
         doublings = min(recent.number, DOUBLINGS_MAX) if now < recent.last_at + MEMORY_S else 0
-        return SETTLE_S * (1 << doublings)
+        return max(SETTLE_S * (1 << doublings), self._inherited_until.get(address, now) - now)

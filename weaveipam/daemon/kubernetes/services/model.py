@@ -93,6 +93,8 @@ class NodeChoice(NamedTuple):
     other_devices: Sequence[str] = ()
     is_unknown: bool = False
     has_returned: bool = False
+    is_inherited: bool = False
+    """Whether this node takes the address only because another load balancer announces it here."""
 
     def document(self) -> responses.Announcement:
         """Returns the choice in the format of the HTTP API."""

@@ -457,10 +457,11 @@ class ElectionStateMachine:
             return
         if results.services and not (own and own.is_running):
             why = "weaveipam routes does not run on this node"
-        changes = {
-            address: None if result is None else (result.position, result.choice.document())
-            for address, result in results.elect(now).items()
-        }
+        elected = results.elect(now)
+        changes = {address: it and (it.position, it.choice.document()) for address, it in elected.items()}
+        for address, result in elected.items():
+            if result and result.choice.is_inherited:
+                self._moves.note_inherited(address, now)
         self.forwarded = self.forwarded._replace(hops=dict(results.hops))
         self._watched = results.watched()
         summary = unknown._replace(

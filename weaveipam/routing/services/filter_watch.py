@@ -77,6 +77,9 @@ class FilterWatch:
                 state.memory_s = min(2 * state.memory_s, MEMORY_S[1])
         for (device, own), peers in _peers_by_link(targets).items():
             state = self._links.setdefault(device, _LinkState())
+            # A peer that returns with an address on its interface ignores probes from it, until one yields.
+            if state.dropped and not state.fault and not {*state.dropped}.issubset(held_on(device, own)):
+                state.dropped = ()
             if now >= state.due_at and (held := held_on(device, own)):
                 state.due_at = now + INTERVAL_S
                 yield ProbeFilter(device, state.choose_sample(held), own, peers)

@@ -34,7 +34,8 @@ class Leader:
     def __init__(self, item: dict[str, Any], **states: str) -> None:
         self.item = item
         self.changed: list[object] = []
-        self.tenures = Tenures(self.changed.append, {})
+        self.nodes: dict[tuple[str, str], Any] = {}
+        self.tenures = Tenures(self.changed.append, self.nodes)
         member: Any = {"removed": False, "seconds_in_state": 99}
         self.tenures.note_members([member | {"name": name, "state": it} for name, it in states.items()])
 
@@ -73,6 +74,14 @@ def test_a_move_for_balance_has_its_own_reason() -> None:
         leader.tenures.note(returned, "2027-01-08T10:02:00Z")
 
     assert leader.poll(3, "b").endswith("It last left a, because it returned to its home node for balance")
+
+
+def test_a_drain_is_the_reason_even_if_the_node_then_reboots() -> None:
+    """Its daemon is down by the time that the move is recorded."""
+    leader = Leader({}, a="dead", b="alive")
+    leader.nodes["", "a"] = {"spec": {"unschedulable": True}}
+
+    assert [leader.poll(*it) for it in enumerate("aabb")][-1].endswith("because that node was cordoned")
 
 
 def test_a_new_leader_continues_the_condition() -> None:

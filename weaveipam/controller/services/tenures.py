@@ -17,6 +17,7 @@ from weaveipam.controller.services.patches import announcement_entries
 from weaveipam.controller.services.service import Service
 from weaveipam.kube.client import Object
 from weaveipam.kube.informer import Key
+from weaveipam.kube.node import is_cordoned
 from weaveipam.kube.objects import Condition, condition_of
 from weaveipam.kube.service_messages import Tenure, parse_tenures, tenures_message
 from weaveipam.kube.service_status import ANNOUNCED_BY, ROUTED_MODES
@@ -115,14 +116,16 @@ class Tenures:
     def _why_left(self, node: str, entry: Announcement | None, faults: Mapping[str, str]) -> str:
         if entry and entry.get("has_returned"):
             return "it returned to its home node for balance"
-        member = self._members.get(node)
+        member, item = self._members.get(node), self._nodes.get(("", node), {})
+        if item and is_cordoned(item):
+            return "that node was cordoned"
         if member is None or member["state"] != "alive":
             return "its daemon stopped responding"
         if entry and entry["reason"] == "NoEndpoints":
             return "no endpoint was ready"
         if node in faults:
             return f"that node {faults[node]}"
-        if EXCLUDED in self._nodes.get(("", node), {}).get("metadata", {}).get("labels", ()):
+        if EXCLUDED in item.get("metadata", {}).get("labels", ()):
             return f"that node has the label {EXCLUDED}"
         if member["seconds_in_state"] < RESTART_S:
             return "its daemon was briefly down"

@@ -75,7 +75,8 @@ def test_the_quick_start_of_the_readme(tmp_path: Path) -> None:
         steps = [f"cd {checkout}; PATH=$PWD:$PATH; {docker}", *sections(ROOT / "README.md")["Quick start"]]
 
         output = user.cluster.run(user.nodes[0], "\n".join(steps))
-        assert "\nhello\nService:       default/hello\nAnnounced by: " in output
+        assert "\nhello\nService:       default/hello\nEndpoints: " in output
+        assert "\nAnnounced by: " in output
         user.reach("192.0.2.200")
         user.repeat(CHECK)
 

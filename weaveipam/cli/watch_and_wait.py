@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import io
 import sys
 import time
@@ -32,7 +33,7 @@ def watchable(command: F) -> F:
         if not watch:
             command(*arguments, **options)
             return
-        last = ""
+        last = b"", ""
         try:
             while True:
                 last = _refresh(lambda: command(*arguments, **options), last)
@@ -86,26 +87,43 @@ def repeat_until(attempt: Callable[[], str], timeout_s: float) -> None:
         time.sleep(WAIT_S)
 
 
-class _Screen(io.StringIO):
+class _Screen(io.TextIOWrapper):
     """A buffer for a command's output, which claims to be a terminal if the real standard output is one."""
 
     def isatty(self) -> bool:
         return sys.__stdout__ is not None and sys.__stdout__.isatty()
 
 
-def _refresh(command: Callable[[], None], last: str) -> str:
-    """Runs a command, and prints its output if that differs from `last`. Returns the output."""
-    screen, notes = _Screen(), io.StringIO()
-    with redirect_stdout(screen), redirect_stderr(notes):
+def _refresh(command: Callable[[], None], last: tuple[bytes, str]) -> tuple[bytes, str]:
+    """
+    Runs a command, and prints its output and its notes if they differ from `last`. Returns both.
+
+    The output is kept compressed, because a listing can have 100,000 entries.
+    """
+    output, notes = io.BytesIO(), io.StringIO()
+    screen = _Screen(gzip.GzipFile(mode="wb", compresslevel=1, fileobj=output, mtime=0), "utf-8")
+    clear = _CLEAR if screen.isatty() else ""
+    with screen, redirect_stdout(screen), redirect_stderr(notes):
         try:
             command()
         except click.exceptions.Exit:
             pass  # a check has found problems, and has already printed them
         except Failure as failure:
             failure.show()  # keep watching, because the daemon may come back
-    output = screen.getvalue()
-    if output + notes.getvalue() != last:
-        print(_CLEAR if screen.isatty() else "", output, sep="", end="" if output.endswith("\n") else "\n")
-        print(notes.getvalue(), end="", file=sys.stderr)
+    shown = output.getvalue(), notes.getvalue()
+    if shown != last:
+        print(clear, end="")
+        _print_compressed(shown[0])
+        print(shown[1], end="", file=sys.stderr)
         sys.stdout.flush()
-    return output + notes.getvalue()
+    return shown
+
+
+def _print_compressed(output: bytes) -> None:
+    """Prints compressed text, and ends it with a newline."""
+    line = ""
+    with gzip.open(io.BytesIO(output), "rt", encoding="utf-8", newline="") as lines:
+        for line in lines:
+            sys.stdout.write(line)
+    if not line.endswith("\n"):
+        print()

@@ -8,12 +8,12 @@ of the removed daemon (`KEPT_FROM_LABEL`) until a client requests it again.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from weaveipam.cli.cluster_requests import ask_cluster
-from weaveipam.cli.common import Failure, ask, note
+from weaveipam.cli.common import Failure, ask, note, stream_allocations
 from weaveipam.cli.output import print_progress
 from weaveipam.client import api
 from weaveipam.client.silent_members import names_of, short_names
@@ -35,11 +35,15 @@ def report_kept(names: Sequence[str]) -> None:
         return
     for name in names:
         with suppress(Failure):  # the removal has succeeded, so a failed count is not an error
-            if kept := ask_cluster(_list_kept(name))["allocations"]:
-                heirs = short_names(sorted({allocation["node"] for allocation in kept}))
+            unanswered: list[responses.SilentMember] = []
+            kept = Counter(it["node"] for it in stream_allocations(_list_kept(name), unanswered))
+            if unanswered:
+                note(f"the result may be incomplete: no response from {names_of(unanswered)}")
+            if kept:
+                heirs = short_names(sorted(kept))
                 note(
-                    f"kept {_describe(len(kept))} of {name}, now on {heirs}. Only if their machines are gone "
-                    f"too, release them: weaveipam peer remove {name} --release-durable"
+                    f"kept {_describe(kept.total())} of {name}, now on {heirs}. Only if their machines are "
+                    f"gone too, release them: weaveipam peer remove {name} --release-durable"
                 )
 
 

@@ -9,18 +9,25 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import UTC, datetime
+from itertools import filterfalse, groupby
+from operator import attrgetter
+from typing import TYPE_CHECKING
 
 from weaveipam import __version__
 from weaveipam.cli.backup.file import Backup
 from weaveipam.cli.common import Failure, ask
-from weaveipam.cli.records.listing import LIST_WAIT_S, AllocationIndex, list_records
+from weaveipam.cli.records.listing import LIST_WAIT_S, AllocationIndex, stream_records
 from weaveipam.client import api
 from weaveipam.client.silent_members import advice_for, names_of
 from weaveipam.core.protocol.keys import is_node_key
 from weaveipam.integrations.migration.allocation_records import AllocationRecord, read_records
 
+if TYPE_CHECKING:
+    from weaveipam.client import responses
+
 REPLICAS_WAIT_S = 120.0
 """How many seconds the daemon may take to read all replicas of one member."""
+_KEY = attrgetter("network", "key")
 
 
 def collect_backup(cluster_id: str, *, from_replicas: bool) -> Backup:
@@ -35,8 +42,8 @@ def collect_backup(cluster_id: str, *, from_replicas: bool) -> Backup:
     created = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
     # Members are listed one after another, so a single pass can miss an allocation that moves from one member
     # to another.
-    first, _ = _list_durable(from_replicas=from_replicas)
-    second, unreachable = _list_durable(from_replicas=from_replicas)
+    first, _ = _list_durable((), from_replicas=from_replicas)
+    second, unreachable = _list_durable(first, from_replicas=from_replicas)
     live = merge_passes(first, second)
     replicas = [record for node in unreachable for record in _list_replicas(node)]
     pools = [pool["definition"] for pool in ask(api.POOLS)]
@@ -59,29 +66,37 @@ def merge_passes(
     The second listing is newer, so a record from the first is included only if the second has no record with
     the same key or addresses.
     """
-    second_pass = AllocationIndex(second)
-    missed = (
-        record
-        for record in first
-        if not second_pass.of_addresses(record) and not second_pass.of_key(record, record.node)
-    )
-    unique = {
-        (record.network, record.key, "" if record.unique_name else record.node, record.ranges): record
-        for record in (*missed, *second)
-    }
-    return sorted(unique.values(), key=lambda record: (record.network, record.key, record.node))
+    # Usually nothing has changed, and the index, which needs more memory than the records, is unnecessary.
+    missed = list(filterfalse(set(second).__contains__, first))
+    if missed:
+        index = AllocationIndex(second)
+        missed = [it for it in missed if not index.of_addresses(it) and not index.of_key(it, it.node)]
+    merged: list[AllocationRecord] = []
+    for _, same_key in groupby(sorted((*missed, *second), key=_KEY), key=_KEY):
+        unique = {("" if record.unique_name else record.node, record.ranges): record for record in same_key}
+        merged += sorted(unique.values(), key=attrgetter("node"))
+    return merged
 
 
-def _list_durable(*, from_replicas: bool) -> tuple[list[AllocationRecord], list[str]]:
-    """Returns the records that belong in a backup, and the names of the members that did not respond."""
-    records, unanswered = list_records(_record_to_store)
+def _list_durable(
+    earlier: Sequence[AllocationRecord], *, from_replicas: bool
+) -> tuple[list[AllocationRecord], list[str]]:
+    """
+    Returns the records that belong in a backup, and the names of the members that did not respond.
+
+    A record that equals one in `earlier` is returned as that object, which saves memory.
+    """
+    known = {record: record for record in earlier}
+    unanswered: list[responses.SilentMember] = []
+    stored = filter(None, map(_record_to_store, stream_records(unanswered)))
+    records = [known.get(record, record) for record in stored]
     if unanswered and not from_replicas:
         raise Failure(
             f"the backup would be incomplete, because these members did not respond: {names_of(unanswered)}",
             "nothing was written. To take their allocations from the electors' replicas, add --from-replicas",
             f"otherwise, {advice_for(unanswered)}",
         )
-    return [*filter(None, map(_record_to_store, records))], sorted({member["name"] for member in unanswered})
+    return records, sorted({member["name"] for member in unanswered})
 
 
 def _list_replicas(node: str) -> list[AllocationRecord]:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING
 
 from weaveipam.cli.common import Failure, ask, note, stream_allocations
+from weaveipam.cli.output import StepCounter
 from weaveipam.client import api
 from weaveipam.client.silent_members import names_of
 from weaveipam.integrations.migration.allocation_records import AllocationRecord, read_record
@@ -26,22 +27,18 @@ def ready_status() -> responses.Status:
     return status
 
 
-def list_records(
-    keep: Callable[[AllocationRecord], object],
-) -> tuple[list[AllocationRecord], list[responses.SilentMember]]:
-    """
-    Returns the cluster's allocations that `keep` accepts, and the members that did not respond.
-
-    The response is streamed, so the other allocations use no memory.
-    """
-    unanswered: list[responses.SilentMember] = []
-    allocations = stream_allocations(api.cluster_allocations(wait_s=LIST_WAIT_S), unanswered)
-    return [*filter(keep, map(read_record, allocations))], unanswered
+def stream_records(unanswered: list[responses.SilentMember]) -> Iterator[AllocationRecord]:
+    """Yields the cluster's allocations, shows the progress, and adds silent members to `unanswered`."""
+    progress = StepCounter("allocations listed")
+    for allocation in stream_allocations(api.cluster_allocations(wait_s=LIST_WAIT_S), unanswered):
+        yield read_record(allocation)
+        progress.step()
 
 
 def list_reachable(keep: Callable[[AllocationRecord], object] = bool) -> list[AllocationRecord]:
     """Returns the reachable members' allocations that `keep` accepts, and warns about the other members."""
-    records, unanswered = list_records(keep)
+    unanswered: list[responses.SilentMember] = []
+    records = [*filter(keep, stream_records(unanswered))]
     if unanswered:
         note(f"no response from {names_of(unanswered)}. Addresses that they own cannot be claimed")
     return records

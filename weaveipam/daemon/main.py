@@ -45,6 +45,7 @@ from weaveipam.core.protocol.requests import Ask, Refusal, Request, Response
 from weaveipam.core.protocol.requests.remote import ClaimsRequested
 from weaveipam.core.settings import NodeSettings
 from weaveipam.daemon.check.findings import Findings
+from weaveipam.daemon.check.memory import memory_problems
 from weaveipam.daemon.check.network import Inspector
 from weaveipam.daemon.claims import ClaimWorker
 from weaveipam.daemon.driver import Driver
@@ -185,6 +186,7 @@ async def _run(config: Config, read: ReadConfig, lock: DaemonLock, reporter: Rep
             return
         stored = _resolve_identity(opened, config, read, lock, reporter)
         components = await _create_components(stack, process, stored)
+        del opened, stored  # their records would keep every allocation in memory, even after its release
         await _serve(stack, process, components, await _start_backend(stack, process, components))
 
 
@@ -205,6 +207,7 @@ async def _create_components(
 ) -> _Components:
     """Opens the gossip sockets, restores the node, and connects it to a driver that does not run yet."""
     config, opened, reporter = stored.config, stored.opened, process.reporter
+    store = opened.store
     host = _Host(" ".join(read_boot(config.socket.parent).marks.values()), asyncio.get_running_loop().time)
 
     async def ask_node(request: Request) -> Response:
@@ -217,7 +220,7 @@ async def _create_components(
     transport, advertised = await _open_transport(stack, config, inbox, reporter)
 
     def rebuild(restart: Restart) -> StateMachine:
-        records = opened.store.read()
+        records = store.read()
         identity = identity_record(records)
         assert identity is not None, "a node that restarts has stored its next identity"
         settings = with_stored_node(reloader.running.settings(advertised.endpoint), config.data_dir)
@@ -227,7 +230,7 @@ async def _create_components(
     settings = guard.with_holds(with_stored_node(config.settings(advertised.endpoint), config.data_dir))
     node = _restore_node(stored.me, settings, keys.ring, opened.records, host)
     history = stack.enter_context(contextlib.closing(Historian(config, reporter)))
-    driver = Driver(node, opened.store, transport, reporter, inbox, rebuild, history)
+    driver = Driver(node, store, transport, reporter, inbox, rebuild, history)
     driver.on_notification = partial(_dispatch, process.notifier, reporter, inspector, keys, claims, guard)
     driver.poll_resume = stack.enter_context(contextlib.closing(ResumeWatch(open_uevents()))).poll
     _log_start(stored.me, advertised, keys, reporter)
@@ -278,6 +281,7 @@ def _finding_sources(
         process.losses.problems,
         components.guard.problems,
         process.supervisor.problems,
+        memory_problems,
     ]
 
 

@@ -40,6 +40,7 @@ _NAMES = {
     Kind("cluster", "warning"): """
         identity-left-over not-voting foreign pod-gone unreplicated restore-unfinished different-preset
         different-keys allocation-unconfirmed reserved-address-in-use disk-unconfirmed gossip-unencrypted
+        memory-low
     """,
     Kind("cluster", "info"): "different-version",
     Kind("data", "critical", "WeaveipamDataMayBeLost"): """

@@ -133,6 +133,17 @@ class NameRecord:
         """Returns a copy with another `number`, in less than half the time of `dataclasses.replace`."""
         return NameRecord(self.ring, self.address, self.token, self.kept, number, self.origin)
 
+    def with_kept(self, kept: Allocation | None) -> NameRecord:
+        """Returns a copy with another `kept`, whose range also serves as `address` if the two are equal."""
+        last = kept.addresses[-1].range if kept is not None and kept.addresses else None
+        address = last if last is not None and last == self.address else self.address
+        return NameRecord(self.ring, address, self.token, kept, self.number, self.origin)
+
+    def sharing(self, allocation: Allocation | None) -> NameRecord:
+        """Returns an equal record that contains `allocation` itself if `kept` is a copy, to save memory."""
+        is_copy = allocation is not self.kept and allocation == self.kept
+        return self.with_kept(allocation) if is_copy else self
+
     def is_consistent(self) -> bool:
         """Returns whether `address` is a single address of the ring's family."""
         return self.address.size == 1 and inside(self.ring.family, (self.address,))

@@ -20,7 +20,7 @@ from typing import Annotated, Any, NamedTuple, Union, cast, get_args, get_origin
 
 from ring.limits import Address, Between
 from ring.ring import Peer, Run, Token
-from weaveipam.core.protocol import pool_labels, runs, values
+from weaveipam.core.protocol import pool_labels, runs, sharing, values
 from weaveipam.core.protocol.field_flags import Flag
 from weaveipam.core.protocol.messages import membership
 
@@ -512,7 +512,7 @@ def _builder(cls: type) -> Callable[..., Any]:
     """Returns a function that creates an instance of a class from validated entries."""
     if cls is tuple:
         return lambda *entries: entries
-    return lru_cache(_CACHED_MAX[cls])(cls) if cls in _INTERNED else cls
+    return lru_cache(_CACHED_MAX[cls])(cls) if cls in _INTERNED else sharing.BUILDERS.get(cls, cls)
 
 
 def _cached(cls: type, codec: Codec) -> Codec:

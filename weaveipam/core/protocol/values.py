@@ -19,6 +19,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
+from functools import lru_cache
 from operator import attrgetter
 from typing import Annotated, NamedTuple, TypeVar
 
@@ -60,6 +61,10 @@ class RingId(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.network}/v{int(self.family)}"
+
+
+shared_ring_id = lru_cache(1 << 12)(RingId)
+"""Returns a `RingId` that is shared with earlier callers, for values that are kept for each allocation."""
 
 
 def inside(family: Family, ranges: Iterable[Range | Run]) -> bool:
@@ -615,7 +620,7 @@ class Allocation(NamedTuple):
     def name_place(self) -> tuple[RingId, Range]:
         """The ring and range of the last address, which is the name address if the allocation has a name."""
         address = self.addresses[-1]
-        return RingId(self.network, address.family), address.range
+        return shared_ring_id(self.network, address.family), address.range
 
     @property
     def cluster_wide(self) -> bool:

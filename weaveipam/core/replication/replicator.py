@@ -242,6 +242,8 @@ class Replicator:
                 continue
             for place in list(islice(changed, max(0, room))):
                 due[place] = changed.pop(place)
+            if not changed:
+                changed.clear()  # frees the table, which a start has filled with every place
         return due
 
     def _replicate(self, place: Place, ended: Token | None, now: float) -> list[Step]:

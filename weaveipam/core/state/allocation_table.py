@@ -13,8 +13,8 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right, insort
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from functools import lru_cache
 from itertools import takewhile
+from operator import attrgetter
 from typing import TypeAlias
 
 from ring.address import Range, meeting, union
@@ -26,7 +26,14 @@ from weaveipam.core.protocol.messages.voting import AddressUse
 from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.requests.allocation import Collect
 from weaveipam.core.protocol.requests.history import Ending, Transition
-from weaveipam.core.protocol.values import MANAGED_BY_SERVICES, Allocation, Loan, RingId, by_ring
+from weaveipam.core.protocol.values import (
+    MANAGED_BY_SERVICES,
+    Allocation,
+    Loan,
+    RingId,
+    by_ring,
+    shared_ring_id,
+)
 from weaveipam.core.state.expiry import Expirations
 from weaveipam.core.state.key_index import USER_LABELS, KeyIndex
 from weaveipam.core.state.name_store import Place
@@ -41,11 +48,6 @@ EXPIRED_MAX = 1024
 
 SORTED_MAX = 2000
 """The most matches that are sorted for each page of a listing. With more, a scan of all keys is quicker."""
-
-_ring = lru_cache(RingId)
-"""
-A cached `RingId` constructor, because startup calls it for every address of up to a million allocations.
-"""
 
 
 class AllocationTable:
@@ -355,7 +357,7 @@ class AllocationTable:
             for assigned in allocation.client_addresses:
                 self.without_client[assigned.pool] += assigned.range.size
         for address in allocation.addresses:
-            ring = _ring(allocation.network, address.family)
+            ring = shared_ring_id(allocation.network, address.family)
             by_start = self._by_start.setdefault(ring, {})
             assert address.range.start not in by_start, "an address is allocated twice"
             by_start[address.range.start] = allocation
@@ -504,7 +506,7 @@ def _has_no_client(allocation: Allocation) -> bool:
 def ranges_by_ring(allocations: Iterable[Allocation]) -> dict[RingId, list[Range]]:
     """Groups the address ranges of allocations by ring, preserving their order."""
     return by_ring(
-        (_ring(allocation.network, address.family), address.range)
+        (shared_ring_id(allocation.network, address.family), address.range)
         for allocation in allocations
         for address in allocation.addresses
     )
@@ -512,5 +514,11 @@ def ranges_by_ring(allocations: Iterable[Allocation]) -> dict[RingId, list[Range
 
 def ranges_in_ring(ring: RingId, allocations: Iterable[Allocation]) -> list[Range]:
     """Returns the sorted address ranges that the allocations have in one ring."""
-    ranges = (ring_range for allocation in allocations for ring_range in allocation.ranges)
-    return sorted(addresses for ring_id, addresses in ranges if ring_id == ring)
+    ranges = [
+        address.range
+        for allocation in allocations
+        if allocation.network == ring.network
+        for address in allocation.addresses
+        if address.family is ring.family
+    ]
+    return sorted(ranges, key=attrgetter("start", "stop"))

@@ -43,6 +43,21 @@ class _Unacknowledged:
     retry: Retry
 
 
+@dataclass(slots=True)
+class _Delivered:
+    """An acknowledged grant. Only the disk keeps its allocations, because they need much memory."""
+
+    record: PendingGrant
+    """The grant without its allocations."""
+    keys: dict[str, list[str]]
+    """The keys of the allocations, by network."""
+
+    @classmethod
+    def of(cls, record: PendingGrant) -> _Delivered:
+        """Summarizes an acknowledged grant."""
+        return cls(replace(record, allocations=()), _keys_of(record))
+
+
 class Grants:
     """This daemon's unacknowledged grants, and the receivers of the allocations that it has transferred."""
 
@@ -52,9 +67,9 @@ class Grants:
         """The unacknowledged grants by grant number."""
         self._granted_requests: dict[tuple[Peer, int], int] = {}
         """Maps the sender and number of each recently granted request to the grant number."""
-        self._receivers: dict[tuple[str, str], Peer] = {}
-        """Maps the network and key of each transferred allocation to its receiver."""
-        self._delivered: list[PendingGrant] = []
+        self._receivers: dict[str, dict[str, Peer]] = {}
+        """The receiver of each transferred allocation, by network, then by key."""
+        self._delivered: list[_Delivered] = []
         """Acknowledged grants that stay on disk, so that `receiver_of` still works after a restart."""
 
     def __len__(self) -> int:
@@ -72,7 +87,7 @@ class Grants:
         for record in records:
             self._note_allocations(record)
             if record.acknowledged:
-                self._delivered.append(record)
+                self._delivered.append(_Delivered.of(record))
             else:
                 self._track(record, UNSOLICITED).soon(now)
 
@@ -84,7 +99,8 @@ class Grants:
 
     def keys(self) -> tuple[RecordKey, ...]:
         """Returns the keys of all grant records, including acknowledged grants kept for `receiver_of`."""
-        return tuple(record.record_key for record in (*self.records(), *self._delivered))
+        delivered = (grant.record for grant in self._delivered)
+        return tuple(record.record_key for record in (*self.records(), *delivered))
 
     def allocations(self) -> tuple[Allocation, ...]:
         """Returns the allocations in unacknowledged grants."""
@@ -120,8 +136,9 @@ class Grants:
         # Clients do not request idle sticky names by key, so there is no need to remember where those went.
         if all(allocation.is_idle for allocation in pending.record.allocations):
             return [Persist((), (pending.record.record_key,), Durability.PROCESS)]
-        self._delivered.append(replace(pending.record, acknowledged=True))
-        return [Persist((self._delivered[-1],), (), Durability.PROCESS)]
+        record = replace(pending.record, acknowledged=True)
+        self._delivered.append(_Delivered.of(record))
+        return [Persist((record,), (), Durability.PROCESS)]
 
     def acknowledge_restated(self, rings: Rings) -> list[Persist]:
         """
@@ -139,7 +156,7 @@ class Grants:
 
     def receiver_of(self, network: str, key: str) -> Peer | None:
         """Returns the daemon to which a key's allocation was transferred, or None if it was not."""
-        return self._receivers.get((network, key))
+        return self._receivers.get(network, {}).get(key)
 
     def includes_key(self, network: str, key: str) -> bool:
         """Returns whether a key's allocation is in an unacknowledged grant, and so may be in transit."""
@@ -159,12 +176,9 @@ class Grants:
 
     def _note_allocations(self, record: PendingGrant) -> None:
         """Remembers the receiver of each allocation in a grant, except for idle sticky names."""
-        keys = (
-            (allocation.network, allocation.key)
-            for allocation in record.allocations
-            if not allocation.is_idle
-        )
-        self._receivers.update(dict.fromkeys(keys, record.receiver))
+        for allocation in record.allocations:
+            if not allocation.is_idle:
+                self._receivers.setdefault(allocation.network, {})[allocation.key] = record.receiver
 
     def apply_decision(
         self, remaining_part: Callable[[PendingGrant], PendingGrant | None]
@@ -177,26 +191,29 @@ class Grants:
 
         Returns:
             The grants that have shrunk, and the grants that are cancelled because no part of them is valid.
-            The cancelled grants may include acknowledged ones.
+            The cancelled grants may include acknowledged ones, without their allocations.
         """
         shrunk: list[PendingGrant] = []
-        cancelled = [record for record in self._delivered if remaining_part(record) is None]
-        self._delivered = [record for record in self._delivered if record not in cancelled]
+        cancelled = [grant.record for grant in self._delivered if remaining_part(grant.record) is None]
+        for grant in self._delivered:
+            if grant.record in cancelled:
+                self._forget_receiver(grant.record.receiver, grant.keys)
+        self._delivered = [grant for grant in self._delivered if grant.record not in cancelled]
         for number, pending in list(self._unacknowledged.items()):
             remaining = remaining_part(pending.record)
             if remaining is None:
                 cancelled.append(self._unacknowledged.pop(number).record)
+                self._forget_receiver(pending.record.receiver, _keys_of(pending.record))
             elif remaining != pending.record:
                 pending.record = remaining
                 shrunk.append(remaining)
-        for key, receiver in [
-            ((allocation.network, allocation.key), record.receiver)
-            for record in cancelled
-            for allocation in record.allocations
-        ]:
-            if self._receivers.get(key) == receiver:  # otherwise it has been transferred again since
-                del self._receivers[key]
         return shrunk, cancelled
+
+    def _forget_receiver(self, receiver: Peer, keys: dict[str, list[str]]) -> None:
+        for network, network_keys in keys.items():
+            for key in network_keys:
+                if self.receiver_of(network, key) == receiver:  # otherwise it was transferred again since
+                    del self._receivers[network][key]
 
     def wake(self, membership: MembershipView, now: float) -> list[SendMessage]:
         """Retransmits the grants that are due, skipping receivers whose endpoint is unknown."""
@@ -210,6 +227,13 @@ class Grants:
             if receiver is not None:
                 messages.append(SendMessage(receiver.endpoint, grant_message(record, pending.request)))
         return messages
+
+
+def _keys_of(record: PendingGrant) -> dict[str, list[str]]:
+    keys: dict[str, list[str]] = {}
+    for allocation in record.allocations:
+        keys.setdefault(allocation.network, []).append(allocation.key)
+    return keys
 
 
 def _has_arrived(record: PendingGrant, rings: Rings) -> bool:

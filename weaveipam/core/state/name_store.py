@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import reduce
 from itertools import chain, filterfalse, islice
-from operator import xor
+from operator import itemgetter, xor
 from typing import NamedTuple, TypeAlias
 
 from ring.address import Range
@@ -117,8 +117,8 @@ class NameStore:
         """A cache of the records' fingerprints."""
         _keep_newest(self._tombstones, tombstones)
         _keep_newest(self._records, filterfalse(self.has_tombstone, records))
-        self._nameless = {place for place in self._records if place[1].start not in NAMES}
-        """The places of the records that belong to durable allocations without a name."""
+        self.name_count = sum(address.start in NAMES for _, address in self._records)
+        """The number of sticky names and cluster-wide keys. `merge` does not update it."""
 
     def merge(self, lists: Sequence[NameList], size: int | None) -> Iterator[None]:
         """
@@ -158,11 +158,6 @@ class NameStore:
         return len(self._records)
 
     @property
-    def name_count(self) -> int:
-        """The number of sticky names and cluster-wide keys."""
-        return len(self._records) - len(self._nameless)
-
-    @property
     def size(self) -> int:
         """The number of records and tombstones."""
         return len(self._records) + len(self._tombstones)
@@ -185,12 +180,12 @@ class NameStore:
 
     def intern(self, record: NameRecord) -> NameRecord:
         """
-        Returns the stored record if it equals `record`, and otherwise `record` itself.
+        Returns a record that equals `record`, and shares as much as possible with the stored one.
 
         Like `sys.intern`, this saves memory by letting equal values be one object.
         """
         stored_record = self._records.get(record.place, record)
-        return stored_record if stored_record == record else record
+        return stored_record if stored_record == record else record.sharing(stored_record.kept)
 
     def by_place(self) -> dict[Place, NameRecord]:
         """Returns a copy of the mapping from places to records."""
@@ -202,7 +197,7 @@ class NameStore:
 
     def all(self) -> tuple[NameRecord, ...]:
         """Returns all records, sorted by ring and address."""
-        return tuple(self._records[place] for place in sorted(self._records))
+        return tuple(self._records[place] for place in _sorted_places(self._records))
 
     def as_list(self) -> NameList:
         """Returns the store's sorted contents, for use in a promise."""
@@ -215,11 +210,10 @@ class NameStore:
     def keys(self) -> tuple[RecordKey, ...]:
         """Returns the keys of everything that this store has on disk, including garbage."""
         names, tombstones, list_number = self.as_list()
-        names, tombstones = (*names, *self._garbage[0].values()), (*tombstones, *self._garbage[1].values())
-        stored: tuple[StoredName | EndedName | NamesListed, ...] = (
-            *map(StoredName, names),
-            *map(EndedName, tombstones),
-            *([NamesListed(list_number)] if list_number else ()),
+        stored: Iterable[Record] = chain(
+            map(StoredName, chain(names, self._garbage[0].values())),
+            map(EndedName, chain(tombstones, self._garbage[1].values())),
+            [NamesListed(list_number)] if list_number else (),
         )
         return tuple(record.record_key for record in stored)
 
@@ -233,10 +227,13 @@ class NameStore:
         for record in records:
             place = record.place
             stored_record = self._records.get(place)
-            newest = record if stored_record is None else max(record, stored_record, key=record_version)
+            newest = record
+            if stored_record is not None:
+                newest = max(record.sharing(stored_record.kept), stored_record, key=record_version)
             newest = newest.with_number(number)
             if newest != stored_record and not self.has_tombstone(newest):
-                self._records[place] = changed[place] = newest
+                self._put(newest)
+                changed[place] = newest
         return self._write(tuple(map(StoredName, changed.values())), ())
 
     def take_list(self, records: Iterable[NameRecord], number: int) -> list[Persist]:
@@ -251,9 +248,10 @@ class NameStore:
         `put` has the records that must still be stored, and `delete` the places that are not in the list.
         """
         records = {record.place: replace(record, number=number) for record in put}
-        names = [self._records.pop(place) for place in delete]
+        names = [self._remove(place) for place in delete]
         tombstones = [self._tombstones.pop(place) for place in records if place in self._tombstones]
-        self._records.update(records)
+        for record in records.values():
+            self._put(record)
         self._list_number = number
         stored: tuple[Record, ...] = (NamesListed(number), *map(StoredName, records.values()))
         return self._write(stored, (*map(StoredName, names), *map(EndedName, tombstones)))
@@ -264,9 +262,7 @@ class NameStore:
 
     def drop(self, is_obsolete: Callable[[NameRecord], bool]) -> list[Persist]:
         """Deletes the records and tombstones that a decision has made obsolete at all electors."""
-        names = [
-            self._records.pop(record.place) for record in list(filter(is_obsolete, self._records.values()))
-        ]
+        names = [self._remove(record.place) for record in list(filter(is_obsolete, self._records.values()))]
         tombstones = [
             self._tombstones.pop(record.place)
             for record in list(filter(is_obsolete, self._tombstones.values()))
@@ -282,7 +278,7 @@ class NameStore:
         writes = self._write((), [NamesListed(self._list_number)] if self._list_number else ())
         if self.size:
             self._garbage = self._records, self._tombstones
-        self._records, self._tombstones, self._list_number, self._nameless = {}, {}, 0, set()
+        self._records, self._tombstones, self._list_number, self.name_count = {}, {}, 0, 0
         self._fingerprints, self.required_list = {}, 0
         return [*writes, *self.sweep(count)]
 
@@ -347,7 +343,7 @@ class NameStore:
     def _places_in(self, spans: Iterable[RingRanges]) -> Iterator[Place]:
         """Yields the places of the index that lie in sorted spans."""
         if self._index is None:
-            self._index = sorted(self._records | self._tombstones, key=_start)
+            self._index = _sorted_places(self._records | self._tombstones)
         index = self._index
         for ring, part in ((span.ring, part) for span in spans for part in span.ranges):
             first, stop = (bisect_left(index, (ring, at), key=_start) for at in (part.start, part.stop))
@@ -373,7 +369,7 @@ class NameStore:
             ):
                 continue
             if stored_record is not None:
-                delete.append(StoredName(self._records.pop(record.place)))
+                delete.append(StoredName(self._remove(record.place)))
             if self._rules.stores_ends():
                 self._tombstones[record.place] = record
                 put.append(EndedName(record))
@@ -384,6 +380,14 @@ class NameStore:
         tombstone = self._tombstones.get(record.place)
         return tombstone is not None and record.token <= tombstone.token
 
+    def _put(self, record: NameRecord) -> None:
+        self.name_count += record.address.start in NAMES and record.place not in self._records
+        self._records[record.place] = record
+
+    def _remove(self, place: Place) -> NameRecord:
+        self.name_count -= place[1].start in NAMES
+        return self._records.pop(place)
+
     def _write(self, put: Sequence[Record], delete: Iterable[Record]) -> list[Persist]:
         """
         Updates the indexes, and returns the writes for a change.
@@ -391,8 +395,6 @@ class NameStore:
         Any garbage is deleted first, because after a restart it would be mistaken for part of the new state.
         """
         delete = tuple(delete)
-        self._nameless.difference_update(_nameless_places(delete))
-        self._nameless.update(_nameless_places(put))
         for record in (*put, *delete) if self._fingerprints else ():
             if isinstance(record, StoredName):
                 self._fingerprints.pop(record.name.place, None)
@@ -451,14 +453,14 @@ class ListReceiver:
             yield writes
 
 
+def _sorted_places(places: Iterable[Place]) -> list[Place]:
+    """Sorts places by `_start`, in two passes that need no temporary tuple for each place."""
+    by_address = sorted(places, key=lambda place: place[1].start)
+    return sorted(by_address, key=itemgetter(0))
+
+
 def _start(place: Place) -> tuple[RingId, int]:
     return place[0], place[1].start
-
-
-def _nameless_places(records: Iterable[Record]) -> Iterator[Place]:
-    for record in records:
-        if isinstance(record, StoredName) and record.name.address.start not in NAMES:
-            yield record.name.place
 
 
 def _keep_newest(newest: dict[Place, NameRecord], records: Iterable[NameRecord]) -> None:

@@ -16,6 +16,7 @@ from collections.abc import Iterable
 
 from ring.ring import Peer
 from weaveipam.core.protocol.records import Leased, Receipt
+from weaveipam.core.protocol.sharing import shared_receipt
 from weaveipam.core.protocol.values import Allocation
 
 
@@ -23,7 +24,8 @@ class Receipts:
     """The receipts of a daemon's allocations, by network and key."""
 
     def __init__(self) -> None:
-        self._receipts: dict[tuple[str, str], Receipt] = {}
+        self._receipts: dict[str, dict[str, Receipt]] = {}
+        """The receipts by network, then by key, because a tuple for each key would double their memory."""
         self._unverified: dict[tuple[str, str], Allocation] = {}
         self._unsaved: dict[tuple[str, str], Allocation] = {}
         """The allocations whose receipts have changed, but have not been written yet."""
@@ -32,11 +34,9 @@ class Receipts:
 
     def restore(self, records: Iterable[Leased], me: Peer) -> None:
         """Loads the receipts from stored records."""
-        # Equal receipts share one object, which saves memory.
-        interned: dict[Receipt, Receipt] = {}
         for record in records:
             if (receipt := record.replicated) is not None:
-                self._receipts[_key(record.allocation)] = interned.setdefault(receipt, receipt)
+                self._put(record.allocation, receipt)
                 if receipt.incarnation != me.incarnation:
                     self._unverified[_key(record.allocation)] = record.allocation
 
@@ -48,7 +48,7 @@ class Receipts:
 
     def of(self, allocation: Allocation) -> Receipt | None:
         """Returns the receipt of an allocation, or None if it has none."""
-        return self._receipts.get(_key(allocation))
+        return self._receipts.get(allocation.network, {}).get(allocation.key)
 
     @property
     def has_unverified(self) -> bool:
@@ -65,7 +65,7 @@ class Receipts:
 
     def is_confirmed(self, allocation: Allocation) -> bool:
         """Returns whether the current identity knows that an allocation has been replicated."""
-        return _key(allocation) in self._receipts and not self.is_unverified(allocation)
+        return self.of(allocation) is not None and not self.is_unverified(allocation)
 
     def set(self, allocation: Allocation, receipt: Receipt | None) -> None:
         """Sets an allocation's receipt on behalf of the current identity. None clears it."""
@@ -73,12 +73,16 @@ class Receipts:
             self.forget(allocation)
             self._unsaved[_key(allocation)] = allocation
             if receipt is not None:
-                self._receipts[_key(allocation)] = receipt
+                self._put(allocation, receipt)
+
+    def _put(self, allocation: Allocation, receipt: Receipt) -> None:
+        self._receipts.setdefault(allocation.network, {})[allocation.key] = shared_receipt(*receipt)
 
     def forget(self, allocation: Allocation) -> None:
         """Forgets the receipt of an allocation, typically because the allocation is being removed."""
         if self._receipts or self._unsaved:
-            for table in (self._receipts, self._unverified, self._unsaved):
+            self._receipts.get(allocation.network, {}).pop(allocation.key, None)
+            for table in (self._unverified, self._unsaved):
                 table.pop(_key(allocation), None)
 
     def take_unsaved(self) -> Iterable[Allocation]:

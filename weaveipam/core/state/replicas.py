@@ -15,7 +15,7 @@ from weaveipam.core.protocol.values import (
     NAMES,
     UNCONFIRMED,
     Allocation,
-    RingId,
+    shared_ring_id,
 )
 from weaveipam.core.state.name_store import Place
 
@@ -50,7 +50,7 @@ def record_place(allocation: Allocation) -> Place:
     """
     last = allocation.addresses[-1]
     first = last.range if last.range.size == 1 else Range(last.range.start, last.range.start + 1)
-    return RingId(allocation.network, last.family), first
+    return shared_ring_id(allocation.network, last.family), first
 
 
 def is_name_place(place: Place) -> bool:

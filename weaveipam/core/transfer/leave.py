@@ -57,7 +57,7 @@ from weaveipam.core.transfer.leave_obstacles import (
     obstacles,
     owned,
 )
-from weaveipam.core.transfer.leave_plan import plan
+from weaveipam.core.transfer.leave_plan import next_batch, plan
 
 WHY_LEAVING = (
     "this daemon is leaving the cluster. Use another daemon, or keep this one with weaveipam leave --cancel"
@@ -65,6 +65,8 @@ WHY_LEAVING = (
 WHY_LEFT = "this daemon has left the cluster. Use another daemon"
 GRANTS_MAX = 16
 """The most unacknowledged grants, which limits the damage if a receiver turns out to be unreachable."""
+PAGES_PER_BATCH = 16
+"""How many allocations are transferred before the daemon awaits them, in multiples of `names_per_page`."""
 NOTICES_MAX = 64
 """The most members to notify at a time, so that a large cluster does not respond all at the same moment."""
 
@@ -327,10 +329,14 @@ class Leaver:
         """Sends the grants that are possible now, and finishes the leave if nothing remains to be done."""
         if not self.leaving or self.left or not self._local.readiness.trusts_disk:
             return []
+        batch_size = PAGES_PER_BATCH * self._local.settings.names_per_page
+        if self._count_in_transit() >= batch_size:
+            self._done_since = math.inf
+            return []
         steps: list[Step] = []
         capacity = GRANTS_MAX - len(self._donor.grants)
         bundles = plan(self._local, self._receivers(), capacity) if capacity > 0 else []
-        for bundle in bundles:
+        for bundle in next_batch(self._local, bundles, batch_size):
             steps += self._donor.transfer(bundle, now)
         if self._obstacle_to_finish():
             self._done_since = math.inf
@@ -340,6 +346,12 @@ class Leaver:
             self._wake_at = min(self._wake_at, self._done_since + self._local.settings.leave_pause_s)
             return steps
         return [*steps, *self._finish(now)]
+
+    def _count_in_transit(self) -> int:
+        """Returns the number of allocations that reachable members have yet to acknowledge."""
+        grants = [grant for grant in self._donor.grants.records() if grant.allocations]
+        members = self._members() if grants else ()
+        return sum(len(grant.allocations) for grant in grants if grant.receiver in members)
 
     def _finish(self, now: float) -> list[Step]:
         """Records that the leave is complete, and schedules the exit."""

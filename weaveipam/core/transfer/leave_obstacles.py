@@ -30,12 +30,16 @@ def obstacles(local: LocalState) -> list[Allocation]:
     leave starts.
     """
     owns = local.rings.owns
-    return [
+    # Checking the merged ranges first usually saves a lookup in the ring for each allocation.
+    allocated = local.allocations.allocated_ranges()
+    owns_all = all(owns(ring, addresses) for ring, ranges in allocated.items() for addresses in ranges)
+    blocking = [
         allocation
-        for allocation in local.allocations
-        if not (allocation.durable and is_owned_here(allocation, owns))
+        for allocation in local.allocations.with_labels((), None)
+        if not (allocation.durable and (owns_all or is_owned_here(allocation, owns)))
         and not is_node_key(allocation.key, local.me.name)
     ]
+    return sorted(blocking, key=lambda allocation: (allocation.network, allocation.key))
 
 
 def explain_blocked_start(local: LocalState) -> str:

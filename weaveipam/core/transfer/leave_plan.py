@@ -5,7 +5,7 @@ Chooses which members receive the ranges of a leaving daemon.
 owner of the closest range, and a large range is divided.
 
 A grant must contain whole allocations. So all ranges that contain allocations with several addresses go to a
-single member in a single grant.
+single member in a single grant. Other ranges with many allocations are transferred in several grants.
 """
 
 from __future__ import annotations
@@ -44,11 +44,10 @@ def transferable(local: LocalState) -> list[tuple[RingId, Range]]:
     for ring in local.pools.rings():
         runs = tuple(local.rings[ring].owned_by(local.me))
         pinned = union((*local.awaited(runs), *local.cooldowns.withheld(ring)))
-        allocated = ranges_in_ring(ring, local.allocations)
         ranges += [
             (ring, addresses)
             for addresses in subtract((run.range for run in runs), pinned)
-            if _is_accounted_for(local, ring, addresses, allocated)
+            if _is_accounted_for(local, ring, addresses)
         ]
     return ranges
 
@@ -92,6 +91,29 @@ def plan(local: LocalState, receivers: Sequence[Peer], limit: int) -> list[Range
     return bundles[:limit]
 
 
+def next_batch(local: LocalState, bundles: Sequence[RangeBundle], count_max: int) -> list[RangeBundle]:
+    """
+    Returns the beginning of a plan that has at most `count_max` allocations, which bounds the memory in use.
+
+    The last bundle may be shortened. It stays whole, and can exceed the limit, if an allocation in it has
+    several addresses.
+    """
+    batch: list[RangeBundle] = []
+    room = count_max
+    for bundle in bundles:
+        allocations = [each for part in bundle.parts for each in local.allocations.within(*part)]
+        is_divisible = len(bundle.parts) == 1 and all(len(each.addresses) == 1 for each in allocations)
+        if is_divisible and len(allocations) > room:
+            ((ring, addresses),) = bundle.parts
+            head = Range(addresses.start, allocations[room].addresses[0].range.start)
+            return [*batch, RangeBundle(bundle.receiver, ((ring, head),))]
+        batch.append(bundle)
+        room -= len(allocations)
+        if room <= 0:
+            break
+    return batch
+
+
 def _contain_whole_allocations(local: LocalState, bundles: Sequence[RangeBundle]) -> bool:
     """Returns whether the bundles contain every address of every allocation that has several addresses."""
     ranges = by_ring(part for bundle in bundles for part in bundle.parts)
@@ -103,8 +125,9 @@ def _contain_whole_allocations(local: LocalState, bundles: Sequence[RangeBundle]
     )
 
 
-def _is_accounted_for(local: LocalState, ring: RingId, addresses: Range, allocated: Sequence[Range]) -> bool:
+def _is_accounted_for(local: LocalState, ring: RingId, addresses: Range) -> bool:
     """Returns whether every assignable address of a range is free, cooling, lent, or allocated here."""
+    allocated = ranges_in_ring(ring, local.allocations.within(ring, addresses))
     # `allocated` is sorted, so `allocated[first:last]` are the ranges that overlap `addresses`.
     first = bisect_right(allocated, addresses.start, key=lambda addresses: addresses.stop)
     last = bisect_left(allocated, addresses.stop, key=lambda addresses: addresses.start)

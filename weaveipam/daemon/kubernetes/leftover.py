@@ -70,7 +70,9 @@ class LeftoverCheck:
         """Seconds to wait for the API server before state of unknown origin is used anyway."""
         self._name, self._data_dir = config.name, config.data_dir
         self._config = config
-        self._leases = [record for record in records if isinstance(record, Leased)]
+        leases = [record for record in records if isinstance(record, Leased)]
+        self._keys = [key for lease in leases for key in lease.containers or (lease.allocation.key,)]
+        self._uids = {value for lease in leases for name, value in lease.allocation.labels if name == "uid"}
         self._access = access
         self._report = report
         identity = identity_record(records)
@@ -98,7 +100,7 @@ class LeftoverCheck:
     async def _wait_for_sandboxes(self, reason: str) -> None:
         """Waits until no sandbox is seen to use an address of the state, or an operator overrides this."""
         sandboxes = Sandboxes(self._data_dir, self._config.cni_socket)
-        keys = [key for lease in self._leases for key in lease.containers or (lease.allocation.key,)]
+        keys = self._keys
         backoff = Backoff(PAUSE_S / 4, RETRY_S)
         while not set_aside.is_requested(self._data_dir) and (keys := await sandboxes.find_existing(keys)):
             self._report_unverified(
@@ -210,12 +212,11 @@ class LeftoverCheck:
 
     async def _has_same_pod(self, client: Client) -> bool:
         """Returns whether one of this node's Pod objects has an allocation in the state."""
-        uids = {value for lease in self._leases for name, value in lease.allocation.labels if name == "uid"}
-        if not uids:
+        if not self._uids:
             return False
         with suppress(ForbiddenError):
             pods = await client.listing(PODS, fields=f"spec.nodeName={self._name}")
-            return any(pod["metadata"]["uid"] in uids for pod in pods.items)
+            return any(pod["metadata"]["uid"] in self._uids for pod in pods.items)
         return False
 
     def _report_waiting(self, reason: str) -> None:

@@ -18,16 +18,17 @@ tagged with an identity, and is valid only while the store has that identity.
 from __future__ import annotations
 
 import errno
+import heapq
 import os
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from weaveipam.core.protocol.codec import OPTIONAL_KINDS, decode_record, encode_record
 from weaveipam.core.protocol.effects import Durability, Persist
-from weaveipam.core.protocol.records import ConfigRecord, Leased, Record, RecordKey
+from weaveipam.core.protocol.records import ConfigRecord, Leased, Record, RecordKey, StoredName
 from weaveipam.daemon.storage.config_parts import (
     CONFIG_KEY,
     PART_KINDS,
@@ -322,8 +323,8 @@ def _net_changes(persists: Sequence[Persist]) -> dict[RecordKey, Record | None]:
     """Returns the final record for each key that the writes affect, or None if the key is deleted."""
     changes: dict[RecordKey, Record | None] = {}
     for persist in persists:
-        changes.update(dict.fromkeys(persist.delete))
-        changes.update({record.record_key: record for record in persist.put})
+        changes.update((key, None) for key in persist.delete)
+        changes.update((record.record_key, record) for record in persist.put)
     return changes
 
 
@@ -380,29 +381,42 @@ def _read(connection: sqlite3.Connection, optional: frozenset[str]) -> tuple[Rec
     # An open cursor would keep a damaged database open after its connection was closed.
     with closing(connection.execute("SELECT kind, key, value FROM records ORDER BY kind, key")) as rows:
         records = [_decode_row(*row) for row in rows]
-    if optional_records := list(_read_optional(connection, optional, identity_text(records))):
-        records = sorted((*records, *optional_records), key=lambda record: record.record_key)
+    optional_records = _read_optional(connection, optional, identity_text(records))
+    if shared := _sharing_allocations(optional_records, records):
+        records = list(heapq.merge(records, shared, key=lambda record: record.record_key))
     # Check that the file is writable now, instead of failing at the first write.
     connection.execute("BEGIN IMMEDIATE")
     connection.execute("ROLLBACK")
     return tuple(records)
 
 
+def _sharing_allocations(optional: Iterable[Record], records: Sequence[Record]) -> list[Record]:
+    """Returns the optional records, in which an elector's own allocations are the objects in `records`."""
+    own = {record.allocation.key: record.allocation for record in records if isinstance(record, Leased)}
+    return [
+        StoredName(record.name.sharing(own.get(record.name.kept.key)))
+        if isinstance(record, StoredName) and record.name.kept is not None
+        else record
+        for record in optional
+    ]
+
+
 def _read_optional(connection: sqlite3.Connection, known: frozenset[str], identity: str) -> Iterator[Record]:
-    """Yields the optional records of the known kinds that belong to `identity`, and verifies all rows."""
+    """Yields the optional records of the known kinds that belong to `identity`, sorted. Verifies all rows."""
     if not connection.execute("SELECT 1 FROM sqlite_master WHERE name = 'optional_records'").fetchone():
         return
     kinds = {kind.encode() for kind in known}
-    rows = connection.execute("SELECT kind, key, value, identity FROM optional_records").fetchall()
-    for kind, key, value, owner in rows:
-        try:
-            record = _decode_row(kind, key, value)
-        except OtherReleaseError:
-            if kind in kinds:
-                raise
-            continue
-        if kind in kinds and owner == identity.encode():
-            yield record
+    query = "SELECT kind, key, value, identity FROM optional_records ORDER BY kind, key"
+    with closing(connection.execute(query)) as rows:
+        for kind, key, value, owner in rows:
+            try:
+                record = _decode_row(kind, key, value)
+            except OtherReleaseError:
+                if kind in kinds:
+                    raise
+                continue
+            if kind in kinds and owner == identity.encode():
+                yield record
 
 
 def _decode_row(kind: object, key: object, value: object) -> Record:

@@ -8,6 +8,7 @@ the daemon is not running, as many responses as possible are reconstructed from 
 from __future__ import annotations
 
 import contextlib
+import gzip
 import io
 import json
 import os
@@ -18,10 +19,10 @@ import subprocess
 import sys
 import tarfile
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TypeVar
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 import click
 
@@ -33,6 +34,9 @@ from weaveipam.client import api
 from weaveipam.client.bundle import NOTES
 from weaveipam.client.errors import DaemonError, UnreachableError
 from weaveipam.errors import WeaveipamError
+
+if TYPE_CHECKING:
+    from weaveipam.client.sync_transport import Transport
 
 T = TypeVar("T")
 
@@ -66,25 +70,44 @@ LOG_LINES = 5000
 _KEY = re.compile(rb"(?<![A-Za-z0-9+/=])(?:[A-Za-z0-9+/]{22}==|[A-Za-z0-9+/]{43}=)(?![A-Za-z0-9+/=])")
 """Matches a base64-encoded encryption key of 16 or 32 bytes, as written in a keyring file."""
 _REMOVED = b"(removed)"
+_OWN_ALLOCATIONS, _ALL_ALLOCATIONS = "/v1/allocations", "/v1/cluster/allocations"
+
+
+class _File(NamedTuple):
+    """The content of a file, which is compressed, because the command shares the daemon's memory limit."""
+
+    size: int
+    compressed: bytes
+
+    @classmethod
+    def of(cls, pieces: Iterable[bytes]) -> _File:
+        buffer = io.BytesIO()
+        with gzip.GzipFile(fileobj=buffer, mode="wb", compresslevel=1) as file:
+            size = sum(map(file.write, pieces))
+        return cls(size, buffer.getvalue())
+
+    def open(self) -> gzip.GzipFile:
+        return gzip.GzipFile(fileobj=io.BytesIO(self.compressed))
 
 
 @dataclass(slots=True)
 class _Contents:
     """The files of a bundle."""
 
-    files: dict[str, bytes] = field(default_factory=dict)
+    files: dict[str, _File] = field(default_factory=dict)
     descriptions: dict[str, str] = field(default_factory=dict)
     """A description of each file, by file name."""
     missing: dict[str, str] = field(default_factory=dict)
     """The API paths whose responses could not be recorded, each with the reason."""
 
-    def add(self, name: str, content: bytes, description: str) -> None:
-        self.files[name], self.descriptions[name] = content, description
+    def add(self, name: str, content: bytes | Iterable[bytes], description: str) -> None:
+        self.files[name] = _File.of([content] if isinstance(content, bytes) else content)
+        self.descriptions[name] = description
 
     def response(self, call: api.Call[T]) -> T | None:
         """Returns the response to a request, or None if it was not recorded."""
         content = self.files.get(_file_of(call.target))
-        return None if content is None else call.read(json.loads(content))
+        return None if content is None else call.read(json.load(content.open()))
 
 
 @common(
@@ -134,12 +157,28 @@ def _ask_daemon(contents: _Contents) -> str:
     daemon = client()
     for path, description in RECORDED_PATHS.items():
         try:
-            contents.add(_file_of(path), daemon.fetch(path), description)
+            contents.add(_file_of(path), _fetch(daemon, path), description)
         except DaemonError as error:
             if isinstance(error, UnreachableError) and not contents.files:
                 return str(error)
             contents.missing[path] = str(error)
     return contents.missing.get(api.STATUS.target, "")
+
+
+def _fetch(daemon: Transport, path: str) -> Iterator[bytes]:
+    """Yields a response in pieces. Allocations are streamed, each on its own line."""
+    if path not in {_OWN_ALLOCATIONS, _ALL_ALLOCATIONS}:
+        yield daemon.fetch(path)
+        return
+    unanswered, separator = [], b""
+    yield b"[" if path == _OWN_ALLOCATIONS else b'{"allocations": ['
+    for name, entry in daemon.entries(path):
+        if name == "unanswered":
+            unanswered.append(entry)
+        else:
+            yield separator + json.dumps(entry).encode()
+            separator = b",\n"
+    yield b"]" if path == _OWN_ALLOCATIONS else b'], "unanswered": ' + _json(unanswered) + b"}"
 
 
 def _read_disk(contents: _Contents, file: Path | None, status_error: str) -> None:
@@ -177,7 +216,7 @@ def _read_log(contents: _Contents) -> None:
         contents.add(LOG, log, f"the last {LOG_LINES} lines of the log")
 
 
-def _without_secrets(contents: _Contents) -> Mapping[str, bytes]:
+def _without_secrets(contents: _Contents) -> Mapping[str, _File]:
     """
     Returns the bundle's files with all encryption keys and the HTTP API token redacted.
 
@@ -189,18 +228,22 @@ def _without_secrets(contents: _Contents) -> Mapping[str, bytes]:
     if config is not None:
         with contextlib.suppress(OSError):  # there is no token, or only the daemon can read it
             token = (Path(config["options"]["data_dir"]["value"]) / TOKEN_NAME).read_bytes().strip()
-    cleaned = {name: _KEY.sub(_REMOVED, content) for name, content in contents.files.items()}
-    return {name: content.replace(token, _REMOVED) for name, content in cleaned.items()} if token else cleaned
+
+    def redact(line: bytes) -> bytes:
+        line = _KEY.sub(_REMOVED, line)
+        return line.replace(token, _REMOVED) if token else line
+
+    return {name: _File.of(map(redact, file.open())) for name, file in contents.files.items()}
 
 
-def _write(path: str, directory: str, files: Mapping[str, bytes]) -> None:
+def _write(path: str, directory: str, files: Mapping[str, _File]) -> None:
     """Writes the archive to `path`, readable only by its owner, or to standard output if `path` is `-`."""
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w:gz") as archive:
         for name, content in sorted(files.items()):
             member = tarfile.TarInfo(f"{directory}/{name}")
-            member.size, member.mtime, member.mode = len(content), int(time.time()), 0o600
-            archive.addfile(member, io.BytesIO(content))
+            member.size, member.mtime, member.mode = content.size, int(time.time()), 0o600
+            archive.addfile(member, content.open())
     try:
         if path == "-":
             sys.stdout.buffer.write(buffer.getvalue())

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 from weaveipam import __version__
 from weaveipam.cli.backup.file import Backup
 from weaveipam.cli.common import Failure, ask
+from weaveipam.cli.memory_budget import MemoryBudget
 from weaveipam.cli.records.listing import LIST_WAIT_S, AllocationIndex, stream_records
 from weaveipam.client import api
 from weaveipam.client.silent_members import advice_for, names_of
@@ -27,6 +28,8 @@ if TYPE_CHECKING:
 
 REPLICAS_WAIT_S = 120.0
 """How many seconds the daemon may take to read all replicas of one member."""
+RECORD_BYTES = 2_000
+"""The memory that a backup needs for each allocation."""
 _KEY = attrgetter("network", "key")
 
 
@@ -42,8 +45,9 @@ def collect_backup(cluster_id: str, *, from_replicas: bool) -> Backup:
     created = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
     # Members are listed one after another, so a single pass can miss an allocation that moves from one member
     # to another.
-    first, _ = _list_durable((), from_replicas=from_replicas)
-    second, unreachable = _list_durable(first, from_replicas=from_replicas)
+    budget = MemoryBudget()
+    first, _ = _list_durable((), budget, from_replicas=from_replicas)
+    second, unreachable = _list_durable(first, budget, from_replicas=from_replicas)
     live = merge_passes(first, second)
     replicas = [record for node in unreachable for record in _list_replicas(node)]
     pools = [pool["definition"] for pool in ask(api.POOLS)]
@@ -79,7 +83,7 @@ def merge_passes(
 
 
 def _list_durable(
-    earlier: Sequence[AllocationRecord], *, from_replicas: bool
+    earlier: Sequence[AllocationRecord], budget: MemoryBudget, *, from_replicas: bool
 ) -> tuple[list[AllocationRecord], list[str]]:
     """
     Returns the records that belong in a backup, and the names of the members that did not respond.
@@ -89,7 +93,8 @@ def _list_durable(
     known = {record: record for record in earlier}
     unanswered: list[responses.SilentMember] = []
     stored = filter(None, map(_record_to_store, stream_records(unanswered)))
-    records = [known.get(record, record) for record in stored]
+    fitting = budget.limit(stored, RECORD_BYTES, "the backup", "allocations")
+    records = [known.get(record, record) for record in fitting]
     if unanswered and not from_replicas:
         raise Failure(
             f"the backup would be incomplete, because these members did not respond: {names_of(unanswered)}",

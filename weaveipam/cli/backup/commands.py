@@ -26,6 +26,7 @@ from weaveipam.cli.common import (
     require_daemon,
     require_nonempty,
 )
+from weaveipam.cli.memory_budget import MemoryBudget
 from weaveipam.cli.output import Row, Table, emit
 from weaveipam.cli.records.listing import ready_status
 from weaveipam.cli.records.results import Outcome, Result
@@ -49,6 +50,9 @@ _from_replicas = click.option(
     is_flag=True,
     help="If members are unreachable, take their allocations from the replicas that the electors store.",
 )
+RESTORE_BYTES_PER_MIB = 15 << 20
+"""The memory that a restore needs for each MiB of the backup."""
+
 _max_size = click.option(
     "--max-size",
     metavar="MIB",
@@ -231,7 +235,8 @@ def _read(file: IO[bytes], max_size_mib: int) -> Backup:
     # Read one MiB at a time, because a single `read` would allocate the whole limit in advance.
     pieces = islice(iter(partial(file.read, 1 << 20), b""), min(max_size_mib + 1, sys.maxsize))
     try:
-        return decode_backup(b"".join(pieces), max_size_mib)
+        content = b"".join(MemoryBudget().limit(pieces, RESTORE_BYTES_PER_MIB, file.name, "MiB"))
+        return decode_backup(content, max_size_mib)
     except OSError as error:
         raise Failure(f"cannot read {file.name}: {error.strerror}") from None
     except FormatError as error:

@@ -8,14 +8,16 @@ that already uses it.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
+from itertools import groupby
+from operator import itemgetter
 from typing import NotRequired, TypedDict
 
 from cni.keys import attachment_key
 from ring.address import Family, Range, format_address
-from weaveipam.cli.common import Failure, ask
+from weaveipam.cli.common import Failure, stream_list
 from weaveipam.cli.output import Row, Table, emit, with_progress
 from weaveipam.cli.records import results
 from weaveipam.cli.records.claimer import local_claimer
@@ -24,7 +26,7 @@ from weaveipam.client import api
 from weaveipam.core.protocol.durable_default import is_durable_by_default
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
-from weaveipam.integrations.migration.allocation_records import AllocationRecord, RecordedRange, read_records
+from weaveipam.integrations.migration.allocation_records import AllocationRecord, RecordedRange, read_record
 from weaveipam.integrations.migration.entries import Attachment, Findings, FreeRow, ImportClaim, claims_of
 from weaveipam.integrations.migration.range_index import Ranges, as_range
 
@@ -121,13 +123,24 @@ def claim_all(
     if not claims:
         return rows
     claimer = local_claimer(dry_run=options.dry_run, only_pool=options.pool)
-    existing = [replace(record, node=claimer.node) for record in read_records(ask(api.allocations()))]
+    existing = [replace(record, node=claimer.node) for record in _existing_records(claims)]
     records = [_as_record(claim, options) for claim in with_progress(claims, "keys prepared")]
     claimed = claimer.claim_addresses(records, existing, Ranges(planned))
     for claim, record in zip(with_progress(claims, "results collected"), records, strict=True):
         for recorded, (_, where) in zip(record.addresses, claim.places, strict=True):
             rows.append(result_row(str(recorded), claim.key, claimed[recorded], where))
     return rows
+
+
+def _existing_records(claims: Sequence[ImportClaim]) -> Iterator[AllocationRecord]:
+    """Yields the daemon's allocations that have a key of the claims, or an address between theirs."""
+    keys = {claim.key for claim in claims}
+    by_family = groupby(sorted(address for claim in claims for address in claim.addresses), key=itemgetter(0))
+    numbers = ((family, [number for _, number in group]) for family, group in by_family)
+    claimed = Ranges((family, Range(each[0], each[-1] + 1)) for family, each in numbers)
+    for record in map(read_record, stream_list(api.allocations())):
+        if record.key in keys or any(claimed.inside(it.family, it.range) for it in record.addresses):
+            yield record
 
 
 def _as_record(claim: ImportClaim, options: ImportOptions) -> AllocationRecord:

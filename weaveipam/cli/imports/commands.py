@@ -11,6 +11,7 @@ from typing import IO, TYPE_CHECKING, TypedDict, Unpack
 
 import click
 
+from weaveipam.cli import memory_budget
 from weaveipam.cli.common import Failure, ask, common, failing_on
 from weaveipam.cli.flags import combine_options
 from weaveipam.cli.imports import lists
@@ -177,7 +178,7 @@ def from_addresses(
     """
     advice = "raise the limit with --max-size, or import the file in parts"
     if (fitting := available_bytes() / LIST_BYTES_PER_MIB) < max_size:
-        max_size, advice = max(int(fitting), 1), lists.OUT_OF_MEMORY
+        max_size, advice = max(int(fitting), 1), memory_budget.ADVICE
     content = _read_all(file, max_size, advice)
     import_options = ImportOptions(cni_network="", ifname="", **options)
     if sheets and not is_workbook(content):

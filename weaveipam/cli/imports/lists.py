@@ -6,10 +6,11 @@ from collections.abc import Callable, Collection
 from functools import cache
 
 from ring.address import format_address, meeting
-from weaveipam.cli.common import Failure, ask, failing_on, note
+from weaveipam.cli.common import ask, failing_on, note
 from weaveipam.cli.imports.addresses import ImportOptions
 from weaveipam.cli.imports.workbooks import is_workbook, load_sheets
 from weaveipam.cli.imports.workbooks.builder import Limits
+from weaveipam.cli.memory_budget import ADVICE, MemoryBudget
 from weaveipam.cli.output import StepCounter
 from weaveipam.client import api
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, PoolRange
@@ -19,13 +20,11 @@ from weaveipam.integrations.migration.address_list import read_list
 from weaveipam.integrations.migration.address_sheets import read_sheets
 from weaveipam.integrations.migration.entries import Address, Findings, FormatError
 from weaveipam.integrations.migration.range_index import RangeIndex, as_range
-from weaveipam.system.memory import available_bytes
 
 CELLS_PER_MIB = 15_625
 """How the limit on a workbook's cells follows `--max-size`. The default allows a million."""
 CELL_BYTES, ROW_BYTES = 500, 4_000
 """The memory that a cell needs at most, and a row until its result is printed."""
-OUT_OF_MEMORY = "This container's memory limit allows no more. Import the file in parts, or raise that limit"
 
 
 def read(content: bytes, name: str, sheets: Collection[str], mib: int, options: ImportOptions) -> Findings:
@@ -35,23 +34,18 @@ def read(content: bytes, name: str, sheets: Collection[str], mib: int, options: 
     Raises:
         Failure: the file is too large or no list, or the user must choose sheets.
     """
-    is_in_pool, on_line, available = _pool_test(options), StepCounter("lines read").step, available_bytes()
-
-    def require_memory(rows: int) -> None:
-        if rows * ROW_BYTES > available:
-            raise Failure(f"{name} has more than {int(available / ROW_BYTES):,} rows", OUT_OF_MEMORY)
-
+    is_in_pool, on_line, budget = _pool_test(options), StepCounter("lines read").step, MemoryBudget()
     if is_workbook(content):
         advice = "Choose fewer sheets with --sheet, or raise the limit with --max-size"
         limits = Limits(mib, mib * CELLS_PER_MIB, advice, StepCounter("cells read").step)
-        if limits.cells * CELL_BYTES > available:
-            limits = limits._replace(cells=int(available / CELL_BYTES), advice=OUT_OF_MEMORY)
+        if limits.cells * CELL_BYTES > budget.bytes:
+            limits = limits._replace(cells=int(budget.bytes / CELL_BYTES), advice=ADVICE)
         with failing_on(FormatError):
             loaded = load_sheets(content, name, sheets, limits)
-            require_memory(sum(len(sheet.rows) for sheet in loaded))
+            budget.require(sum(len(sheet.rows) for sheet in loaded), ROW_BYTES, name, "rows")
             findings = read_sheets(loaded, name, on_line, None if sheets else is_in_pool)
     else:
-        require_memory(content.count(b"\n"))
+        budget.require(content.count(b"\n"), ROW_BYTES, name, "lines")
         findings = read_list(content, name, on_line)
     _warn_of_doubtful_rows(findings, is_in_pool)
     return findings

@@ -20,6 +20,7 @@ from weaveipam.core.protocol.fitness import BRIDGE_DROPS, DEFAULT_ROUTE
 from weaveipam.routing.check.cilium import cilium_findings
 from weaveipam.routing.check.findings import findings_of
 from weaveipam.routing.check.unanswered import unanswered_findings
+from weaveipam.routing.services.filter_watch import FOREIGN
 from weaveipam.routing.services.messages import Place, ProbeFilter, ReadHost
 from weaveipam.routing.services.node_probe import Target
 
@@ -96,7 +97,7 @@ def test_an_address_that_a_proxy_has_added_is_not_probed(node: Node, device: str
     node.reconcile(*choices, now=10)
 
     probes = [it for it in node.actions if isinstance(it, ProbeFilter)]
-    assert {choices[1].address} == {address for it in probes for address in it.addresses}
+    assert {choices[1].address, FOREIGN} == {address for it in probes for address in it.addresses}
 
 
 def test_kube_routers_addresses_are_not_the_nodes(node: Node) -> None:

@@ -222,6 +222,24 @@ The parts are not always measured together, so compare absolute times only betwe
             ),
         ),
         Excerpt(
+            title="Queries among many keys and pools",
+            rows=_rows(
+                "Queries about one thing",
+                "`lookup shop/web-1`",
+                "`history shop/web-1`",
+                "`describe pod shop/web-1`",
+                "`describe pool p1`",
+                "`describe node bench`",
+                "`pool show p1`",
+                "`allocations --namespace shop`",
+                "`status`",
+                "completion of a key",
+                "`Client.pool`",
+                "`GET /v1/cluster/allocations?search=shop/web`",
+                "peak memory of `allocations -o json`",
+            ),
+        ),
+        Excerpt(
             title="Daemon startup",
             text=(
                 "Median time from the start of the process until the daemon of a single-node cluster can"

@@ -75,7 +75,7 @@ BENCHMARKS: Mapping[str, Benchmark] = {
     "pools": Benchmark("Many pools in the daemon", pool_costs.measure),
     "pausing": Benchmark("Allocation stalls", stalls.measure, is_published=True),
     "history": Benchmark("Allocation history", history.measure),
-    "queries": Benchmark("Queries", queries.measure),
+    "queries": Benchmark("Queries", queries.measure, is_published=True),
     "backup": Benchmark("Backup and restore", backups.measure, is_published=True),
     "calling": Benchmark("gRPC compared with HTTP", grpc.measure),
     "durable": Benchmark("Durable allocations", durability.measure),

@@ -53,7 +53,7 @@ DEFECTS = {
     ),
     "unfit node takes new addresses": (
         Mutation(Verdicts.__init__, "steady.difference(faults)", "steady"),
-        3,
+        8,
         "an unfit node took it",
     ),
 }
@@ -152,8 +152,7 @@ def test_addresses_expire_without_the_daemon() -> None:
 
 def test_a_node_that_responds_in_process_hands_over_before_it_exits() -> None:
     """The next node has the address, and knows where its connections are, before the first node exits."""
-    segment = Segment("abc")
-    segment.endpoints["a"] = "ab"
+    segment = Segment("ab")
     announcer = segment.hosts["a"].announcer
     assert announcer
 

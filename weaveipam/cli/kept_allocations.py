@@ -13,7 +13,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from weaveipam.cli.common import Failure, ask, note, stream_allocations
+from weaveipam.cli.cluster_requests import stream_cluster
+from weaveipam.cli.common import Failure, ask, note
 from weaveipam.cli.output import print_progress
 from weaveipam.client import api
 from weaveipam.client.silent_members import names_of, short_names
@@ -35,11 +36,7 @@ def report_kept(names: Sequence[str]) -> None:
         return
     for name in names:
         with suppress(Failure):  # the removal has succeeded, so a failed count is not an error
-            unanswered: list[responses.SilentMember] = []
-            kept = Counter(it["node"] for it in stream_allocations(_list_kept(name), unanswered))
-            if unanswered:
-                note(f"the result may be incomplete: no response from {names_of(unanswered)}")
-            if kept:
+            if kept := Counter(it["node"] for it in stream_cluster(_list_kept(name))):
                 heirs = short_names(sorted(kept))
                 note(
                     f"kept {_describe(kept.total())} of {name}, now on {heirs}. Only if their machines are "

@@ -342,23 +342,25 @@ def test_a_damaged_store_is_a_new_identity(agent: Agent) -> None:
 
 
 def test_a_failing_disk_ends_the_daemon(agent: Agent) -> None:
-    """If the disk fails, the request is rejected, and the daemon exits with status 1 and a message."""
+    """If the disk fails, the daemon exits with status 1 and a message, and has stored what it confirmed."""
     limited = ["sh", "-c", 'ulimit -f 300; exec "$@"', "sh"]  # no file over 150 KiB: stands for a full disk
-    agent.launch(before=limited)
+    agent.launch(before=limited, PYTHONDONTWRITEBYTECODE="1")  # the limit would truncate cached modules
     agent.hear(SERVES)
-    refusals = []
-    for number in range(250):
-        try:
+    confirmed = set()
+    # The write that fails can also be a timer's, so the next request is rejected or finds no daemon.
+    with contextlib.suppress(DaemonError):
+        for number in range(250):
             agent.api("POST", "/v1/allocations", {"key": f"k{number}"})
-        except DaemonError as error:
-            refusals.append(str(error))
-            break
+            confirmed.add(f"k{number}")
     assert agent.process is not None
 
     assert 1 == agent.process.wait(PATIENCE_S)
-    assert ["not-ready: the daemon has failed before it could respond"] == refusals
     assert "weaveipam: cannot write to the store" in agent.log()
     assert "Traceback" not in agent.log()
+    agent.kill()
+    agent.start()
+    assert confirmed
+    assert confirmed <= {allocation["key"] for allocation in agent.ask("allocations")}
 
 
 @pytest.mark.root

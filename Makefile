@@ -139,7 +139,7 @@ check: $(VENV)/dev $(VENV)/installed ## check formatting, lint, types and import
 NAMED_PROGRAMS := $(filter-out file,$(origin KUBEBUILDER_ASSETS))
 API_SERVER := $(if $(findstring --only,$(ARGS))$(NAMED_PROGRAMS),,$(KUBERNETES)/installed)
 # A full run regenerates docs/reference/benchmarks.md.
-bench: $(API_SERVER) $(VENV)/compiler $(VENV)/grpc $(VENV)/installed ## run benchmarks; ARGS="--only cni"
+bench: $(API_SERVER) $(VENV)/compiler $(VENV)/installed ## run benchmarks; ARGS="--only cni"
 	@WEAVEIPAM_RELEASE=1 $(BIN)/python hatch_build.py
 	exec $(BIN)/python -m simulations bench $(ARGS)
 
@@ -261,17 +261,11 @@ $(VENV)/dev: requirements/dev.lock
 	echo "First run only: 150 MB to download, 600 MB on disk, mostly ziglang (a C compiler for release wheels)."
 	$(install) $< --no-compile
 	[ -e $(VENV)/locked ] || touch $(VENV)/locked
-	touch $(VENV)/compiler $(VENV)/grpc $@
+	touch $(VENV)/compiler $@
 
 $(VENV)/compiler: requirements/compiler.lock
 	@$(make_venv)
 	echo "Installing ziglang, a C compiler, into $(VENV): 97 MB to download, 410 MB on disk"
-	$(install) $<
-	touch $@
-
-$(VENV)/grpc: requirements/grpc.lock
-	@$(make_venv)
-	echo "Installing the gRPC dependencies into $(VENV)"
 	$(install) $<
 	touch $@
 

@@ -15,9 +15,9 @@ from functools import partial
 from pathlib import Path
 
 from simulations.bench.bench import Bench
-from simulations.bench.claims import for_each
 from simulations.bench.large_clusters import run_with_hosts
 from simulations.bench.results import Row, Table
+from simulations.scale.cluster_objects import for_each
 from simulations.scale.large_cluster import LEADER, PATIENCE_S, SERVICE_POOL, SERVICE_RANGE, LargeCluster
 from simulations.testbeds.hosts.namespaces import Lab
 from simulations.testbeds.waiting import async_wait_until

@@ -17,7 +17,7 @@ import click
 
 from simulations.bench.bench import FailedError
 from simulations.bench.page import missed_targets, render_table
-from simulations.bench.published import BENCHMARK_ALIASES, INTERNAL_PAGE, benchmarks_page, scale_page
+from simulations.bench.published import benchmarks_page, scale_page
 from simulations.bench.results import BenchmarkRun, Entry, FleetRun, Results, Table
 from simulations.checkpoint import Checkpoint
 from simulations.options import CommandError, examples, names_option
@@ -43,8 +43,8 @@ def _measurement_names() -> Collection[str]:
 
 
 @examples(
-    "bench                                   # run the published benchmarks (two hours)",
-    "bench --only cni,ring                   # run only these benchmarks",
+    "bench                                   # run all benchmarks (two hours)",
+    "bench --only cni,podnet                 # run only these benchmarks",
     "bench --only ''                         # only regenerate the report",
     "bench --share 0.1 --out /tmp/b.md       # get a rough result in another file",
 )
@@ -52,8 +52,8 @@ def _measurement_names() -> Collection[str]:
 @click.option(
     "--only",
     metavar="NAME,...",
-    callback=names_option("benchmark", lambda: [*_benchmark_names(), *BENCHMARK_ALIASES]),
-    help="Run only these benchmarks. Default: those that the manual publishes.",
+    callback=names_option("benchmark", _benchmark_names),
+    help="Run only these benchmarks. Default: all.",
 )
 @click.option("--again", is_flag=True, help="Start over, instead of continuing an unfinished run.")
 @click.option(
@@ -69,7 +69,7 @@ def _measurement_names() -> Collection[str]:
     metavar="FILE",
     default=PAGE,
     show_default=True,
-    help="The Markdown report to write. A report for contributors and the full JSON are saved next to it.",
+    help="The Markdown report to write. The full JSON is saved next to it.",
 )
 def bench(*, only: list[str] | None, again: bool, share: float, out: Path) -> None:
     """
@@ -82,7 +82,7 @@ def bench(*, only: list[str] | None, again: bool, share: float, out: Path) -> No
     if not out.parent.is_dir():
         raise CommandError(f"the directory {out.parent} does not exist. Create it, or use another --out")
     results = _load_results(out.with_suffix(".json"), BenchmarkRun)
-    chosen = _choose_benchmarks(only)
+    chosen = [name for name in _benchmark_names() if only is None or name in only]
     # Each selection has its own file, so that measuring one part does not discard the progress of a full run.
     checkpoint = Checkpoint(out.with_suffix(f".{zlib.crc32(' '.join(chosen).encode()):08x}.progress"))
     checkpoint.start(f"{fingerprint()}, share {share}", again=again)
@@ -98,22 +98,11 @@ def bench(*, only: list[str] | None, again: bool, share: float, out: Path) -> No
 
     status = _run_jobs(jobs(), results)
     out.write_text(benchmarks_page([*results]))
-    out.with_stem(f"{out.stem}-internal").write_text(benchmarks_page([*results], INTERNAL_PAGE))
     if names := ", ".join(remaining()):
         _print_progress(f"remaining: {names}. Repeat the command to continue, or add --again to start over")
     else:
         checkpoint.finish()
     sys.exit(status)
-
-
-def _choose_benchmarks(only: Collection[str] | None) -> list[str]:
-    """Returns the names of the benchmarks that `--only` selects, in running order."""
-    from simulations.bench.registry import BENCHMARKS  # noqa: PLC0415 - keeps --help fast
-
-    if only is None:
-        return [name for name, benchmark in BENCHMARKS.items() if benchmark.is_published]
-    names = {BENCHMARK_ALIASES.get(name, name) for name in only}
-    return [name for name in BENCHMARKS if name in names]
 
 
 def _run_benchmark(name: str, share: float, checkpoint: Checkpoint) -> Iterator[BenchmarkRun]:

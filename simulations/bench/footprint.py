@@ -1,17 +1,13 @@
-"""Measures a daemon's startup time, its memory with many allocations, and its installed size."""
+"""Measures a daemon's startup time, and its memory with many allocations."""
 
 from __future__ import annotations
 
-import subprocess
-import sys
 from collections.abc import Sequence
 from statistics import median
 
 from simulations.bench.bench import Bench
 from simulations.bench.daemons import POLL_S, add_allocations, single_daemon, start
-from simulations.bench.plugins import install
 from simulations.bench.results import Row, Table
-from simulations.sources import HOME
 
 STARTS = 3
 """The number of starts that are measured for each case."""
@@ -20,12 +16,7 @@ START_S_MAX = 10.0
 """The most seconds that a daemon may take to start, load its allocations and become ready."""
 
 
-def measure(bench: Bench) -> list[Table]:
-    """Measures daemon startup and file sizes."""
-    return [measure_startup(bench), measure_file_sizes(bench)]
-
-
-def measure_startup(bench: Bench, counts: Sequence[int] = ALLOCATIONS) -> Table:
+def measure(bench: Bench, counts: Sequence[int] = ALLOCATIONS) -> list[Table]:
     """Measures the time from process start until a daemon can allocate, with more and more allocations."""
     restarted = single_daemon(bench.directory, "again")
     full = {count: single_daemon(bench.directory, f"full-{count}") for count in counts}
@@ -55,25 +46,4 @@ def measure_startup(bench: Bench, counts: Sequence[int] = ALLOCATIONS) -> Table:
         " It includes [six seconds](config.md#after-a-restart) in which such a daemon listens for other"
         f" members, and the work of responding to a readiness probe every {POLL_S * 1000:g} ms."
     )
-    return Table(title="A daemon starts", text=text, columns=[*samples], rows=rows)
-
-
-def measure_file_sizes(bench: Bench) -> Table:
-    """Measures the sizes of the wheel and of the installed CNI plugin."""
-    out_dir = bench.directory / "dist"
-    command = [
-        sys.executable,
-        "-m",
-        "build",
-        "--wheel",
-        "--no-isolation",
-        "--outdir",
-        str(out_dir),
-        str(HOME),
-    ]
-    subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
-    (wheel,) = out_dir.glob("*.whl")
-    sizes = [wheel.stat().st_size, install(bench.directory).stat().st_size]
-    text = "The wheel contains the CNI plugin for two architectures, but not its dependencies."
-    columns = ["the wheel", "the CNI program"]
-    return Table(title="Files", text=text, columns=columns, rows=[Row(text="size", unit="B", values=sizes)])
+    return [Table(title="A daemon starts", text=text, columns=[*samples], rows=rows)]

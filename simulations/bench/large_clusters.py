@@ -1,8 +1,7 @@
 """
 Measures the daemon, `weaveipam routes` and the controller in clusters of up to 5,000 nodes.
 
-A change should cost a node as little in a large cluster as in a small one, so the targets are ratios between
-the columns of one run. See `simulations.scale.large_cluster` for what is real in these clusters.
+See `simulations.scale.large_cluster` for what is real in these clusters.
 """
 
 from __future__ import annotations
@@ -13,7 +12,6 @@ import time
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from statistics import median
 from typing import NamedTuple, TypeAlias, TypeVar
 
 from simulations.bench.bench import Bench, FailedError
@@ -35,13 +33,10 @@ class Size(NamedTuple):
 
 
 SIZES = (Size(50, 100), Size(100, 2_000), Size(1_000, 2_000), Size(5_000, 2_000))
-"""The first size is the baseline."""
 TARGET_SIZE = SIZES[2]
-"""The size at which the targets apply."""
+"""The size up to which the default memory limits must be enough."""
 NODES_MIN, SERVICES_MIN = 30, 2
 """The fewest nodes and Services to which `--share` reduces a cluster, so that there are enough to change."""
-GROWTH_MAX = 2.0
-"""The maximum cost of an endpoint change or a transfer, as a multiple of its cost in the baseline."""
 LIMITS_BYTES = {"daemon": 256 << 20, "routes": 128 << 20, "controller": 256 << 20}
 """The memory limit of each container in `deploy/`."""
 ROUNDS = 6
@@ -54,18 +49,11 @@ PAUSE_FACTOR = 5
 """How many times its CPU time a round is extended, because busy processes pause before the next change."""
 
 DAEMON, ROUTES, CONTROLLER, LEADER_DAEMON = "daemon", "routes", "controller", "the controller's daemon"
-ENDPOINT, OWN_ENDPOINT = "an endpoint change", "an endpoint change that adds or removes this node's address"
-TRANSFER = "an address transfer"
 
-Readings: TypeAlias = dict[tuple[str, str, str], float]
-"""The values for one size, by table title, row text and unit."""
+TITLE = "Large clusters"
 
-COSTS, USAGE, STARTS = "CPU time per change", "Large clusters", "Startup in large clusters"
-TEXTS = {
-    COSTS: "Median CPU time of {rounds} changes, without that of an idle process. Periodic work is excluded.",
-    USAGE: "Idle CPU usage is averaged over {idle} s. Changes follow each other at most once per second.",
-    STARTS: "The controller starts, then the Services are created, and then a new node joins.",
-}
+Readings: TypeAlias = dict[tuple[str, str], float]
+"""The values for one size, by row text and unit."""
 
 
 def measure(bench: Bench, sizes: Sequence[Size] = SIZES) -> list[Table]:
@@ -75,7 +63,7 @@ def measure(bench: Bench, sizes: Sequence[Size] = SIZES) -> list[Table]:
         size = Size(max(NODES_MIN, bench.scaled(full.nodes)), max(SERVICES_MIN, bench.scaled(full.services)))
         readings = run_with_hosts(bench, partial(_measure, bench, size))
         columns[f"{size.nodes:,} nodes, {size.services:,} Services"] = readings
-    return _tables(bench, columns, [size == TARGET_SIZE for size in sizes])
+    return [_table(bench, columns, [size == TARGET_SIZE for size in sizes])]
 
 
 def run_with_hosts(bench: Bench, work: Callable[[Path, Lab], Coroutine[None, None, T]]) -> T:
@@ -92,28 +80,20 @@ def run_with_hosts(bench: Bench, work: Callable[[Path, Lab], Coroutine[None, Non
         return within(add_hosts(lab), lambda: asyncio.run(work(directory, lab)))
 
 
-def _tables(bench: Bench, columns: Mapping[str, Readings], has_target: Sequence[bool]) -> list[Table]:
-    def bars(bar: float | None) -> list[float | None]:
-        return [bar if applies else None for applies in has_target[-len(columns) :]]
-
-    rows: dict[str, list[Row]] = {title: [] for title in TEXTS}
+def _table(bench: Bench, columns: Mapping[str, Readings], has_target: Sequence[bool]) -> Table:
     limits = {f"{name}: peak memory": limit for name, limit in LIMITS_BYTES.items()}
-    for key in next(iter(columns.values())):
-        title, text, unit = key
-        values = [float(f"{readings[key]:.2g}") for readings in columns.values()]  # one run supports no more
-        bar = bars(limits.get(text))
-        rows[title].append(Row(text=text, unit=unit, values=values, bar=bar, is_difference=title == COSTS))
-    for change in (ENDPOINT, OWN_ENDPOINT, TRANSFER):
-        keys = [(COSTS, f"{name}: {change}", "s") for name in (DAEMON, ROUTES)]
-        costs = [sum(readings[key] for key in keys) for readings in columns.values()]
-        ratios = [round(cost / costs[0], 1) if costs[0] else None for cost in costs]
-        text = f"daemon and routes: {change}, beside the first column"
-        rows[COSTS].append(Row(text=text, unit="x", values=ratios, bar=bars(GROWTH_MAX)))
-    numbers = {"rounds": _rounds(bench), "idle": bench.scaled(IDLE_SAMPLES)}
-    return [
-        Table(title=title, text=text.format(**numbers), columns=[*columns], rows=rows[title])
-        for title, text in TEXTS.items()
+    rows = [
+        Row(
+            text=text,
+            unit=unit,
+            values=[readings[text, unit] for readings in columns.values()],
+            bar=[limits.get(text) if applies else None for applies in has_target[-len(columns) :]],
+        )
+        for text, unit in next(iter(columns.values()))
     ]
+    # `published` reuses the number in this text.
+    description = f"Idle CPU usage is averaged over {bench.scaled(IDLE_SAMPLES)} s."
+    return Table(title=TITLE, text=description, columns=[*columns], rows=rows)
 
 
 def _rounds(bench: Bench) -> int:
@@ -125,30 +105,25 @@ async def _measure(bench: Bench, size: Size, directory: Path, lab: Lab) -> Readi
     bench.progress(f"creating {size.nodes:,} nodes")
     async with LargeCluster.open(directory, lab, size.nodes) as cluster:
         readings: Readings = {}
-        pids = await _start(bench, cluster, size, readings)
+        pids = await _start(bench, cluster, size)
         bench.progress("idle")
         await asyncio.sleep(bench.scaled(10))
         samples = [await _sample(pids) for _ in range(bench.scaled(IDLE_SAMPLES))]
         for name, pid in pids.items():
-            readings[USAGE, f"{name}: memory, idle", "B"] = memory_bytes(pid, "VmRSS")
-            readings[USAGE, f"{name}: CPU usage, idle", "%"] = _usage(samples, name)
-        quiet = {name: median(_usage([sample], name) for sample in samples) for name in pids}
+            readings[f"{name}: memory, idle", "B"] = memory_bytes(pid, "VmRSS")
+            readings[f"{name}: CPU usage, idle", "%"] = _usage(samples, name)
         samples = []
         for text, change in _changes(cluster, size).items():
             bench.progress(text)
-            rounds = [await _sample(pids, partial(change, number)) for number in range(_rounds(bench))]
-            samples += rounds
-            for name in pids:
-                cost_s = median(sample.cpu_s[name] - quiet[name] * sample.wall_s for sample in rounds)
-                readings[COSTS, f"{name}: {text}", "s"] = max(0.0, round(cost_s, 4))
+            samples += [await _sample(pids, partial(change, number)) for number in range(_rounds(bench))]
         await _verify(cluster, _rounds(bench))
         for name, pid in pids.items():
-            readings[USAGE, f"{name}: CPU usage during the changes", "%"] = _usage(samples, name)
-            readings[USAGE, f"{name}: peak memory", "B"] = memory_bytes(pid, "VmHWM")
+            readings[f"{name}: CPU usage during the changes", "%"] = _usage(samples, name)
+            readings[f"{name}: peak memory", "B"] = memory_bytes(pid, "VmHWM")
         return readings
 
 
-async def _start(bench: Bench, cluster: LargeCluster, size: Size, readings: Readings) -> dict[str, int]:
+async def _start(bench: Bench, cluster: LargeCluster, size: Size) -> dict[str, int]:
     """Starts the leader's node, the controller and then the worker. Returns the PIDs to measure, by name."""
     bench.progress("starting the controller's node")
     await cluster.start_node(LEADER)
@@ -156,34 +131,24 @@ async def _start(bench: Bench, cluster: LargeCluster, size: Size, readings: Read
     await _publish_all(cluster)
     bench.progress("starting the controller")
     await cluster.create_services([0])
-    began, controller, leader = time.monotonic(), cluster.start_controller(), cluster.daemons[LEADER]
+    controller = cluster.start_controller()
     await cluster.await_addresses([0])
-    readings[STARTS, "the controller has assigned its first address", "s"] = time.monotonic() - began
     await asyncio.sleep(SETTLE_S_PER_NODE * size.nodes)
     bench.progress(f"creating {size.services:,} Services")
-    began, controller_s, leader_s = time.monotonic(), cpu_s(controller.pid), leader.cpu_s
     others = range(1, size.services)
     await asyncio.gather(cluster.await_addresses(others), cluster.create_services(others))
-    readings[STARTS, "all Services are created and have an address", "s"] = time.monotonic() - began
-    readings[STARTS, f"{CONTROLLER}: CPU time for them", "s"] = cpu_s(controller.pid) - controller_s
-    readings[STARTS, f"{LEADER_DAEMON}: CPU time for them", "s"] = leader.cpu_s - leader_s
     await _publish_all(cluster)
     bench.progress("starting another node")
-    began = time.monotonic()
     await cluster.start_node(WORKER)
-    readings[STARTS, "a new daemon can allocate", "s"] = time.monotonic() - began
     await cluster.wait(WORKER, cluster.announces_all, "it announces its Services")
     await cluster.wait(WORKER, cluster.routes_all, "it has all routes")
-    readings[STARTS, "its node has all routes and announces its Services", "s"] = time.monotonic() - began
     found = {
         DAEMON: cluster.daemons[WORKER].pid,
         ROUTES: cluster.routes[WORKER].pid,
         CONTROLLER: controller.pid,
-        LEADER_DAEMON: leader.pid,
+        LEADER_DAEMON: cluster.daemons[LEADER].pid,
     }
     pids = {name: pid for name, pid in found.items() if pid}
-    for name in (DAEMON, ROUTES):
-        readings[STARTS, f"{name}: CPU time until then", "s"] = cpu_s(pids[name])
     for name in cluster.daemons:
         await cluster.wait(name, partial(_has_all_profiles, cluster, name), "it has all profiles", poll_s=2)
     return pids
@@ -222,9 +187,9 @@ def _changes(cluster: LargeCluster, size: Size) -> dict[str, Callable[[int], Awa
         cluster.publish(cluster.node_of(service))
 
     return {
-        ENDPOINT: change_endpoint,
-        OWN_ENDPOINT: change_own_endpoint,
-        TRANSFER: transfer,
+        "an endpoint change": change_endpoint,
+        "an endpoint change on this node": change_own_endpoint,
+        "an address transfer": transfer,
         "a new Service": create_service,
         "a node joins": lambda number: cluster.join(mocks[1 + number]),
         "a node fails": lambda number: cluster.fail(mocks[len(mocks) // 3 + number]),

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from ipaddress import IPv4Network
 
-from simulations.bench.claims import for_each
+from simulations.scale.cluster_objects import for_each
 from weaveipam.kube.client import NAMESPACES, PODS, Client, Kind, Object
 
 POLICIES = Kind("networkpolicies", "networking.k8s.io")

@@ -1,9 +1,8 @@
 """
 Defines the manual's benchmark and scale pages.
 
-The pages for users show only the results that help to choose weaveipam or to plan a cluster, and the internal
-page is for contributors. All refer to stored results by table title and row text, so those strings must match
-what the benchmarks record.
+The pages show only the results that help to choose weaveipam or to plan a cluster. They refer to stored
+results by table title and row text, so those strings must match what the benchmarks record.
 """
 
 from __future__ import annotations
@@ -14,19 +13,8 @@ from simulations.bench.page import Cell, Excerpt, Page
 from simulations.bench.results import BenchmarkRun, FleetRun, Table
 
 # The titles of the stored tables that several entries below refer to.
-_POD_NETWORK, _ONE_CALLER, _MASS_START, _STALLS = "The whole chain", "One caller", "Pods at once", "Meanwhile"
-_CRASH, _NEW_POOL, _LARGE_STARTS = "Crash and return", "A new pool", "Startup in large clusters"
-
-BENCHMARK_ALIASES = {
-    "stalls": "pausing",
-    "mass-start": "rushing",
-    "api-load": "watching",
-}
-"""
-Clearer names for published benchmarks, mapped to their original names.
-
-`--only` accepts both names, and the JSON file keeps the original one.
-"""
+_POD_NETWORK, _ONE_CALLER, _MASS_START = "The whole chain", "One caller", "Pods at once"
+_CRASH, _NEW_POOL = "Crash and return", "A new pool"
 
 
 def _rows(table: str, *texts: str) -> dict[tuple[str, str], str]:
@@ -216,14 +204,22 @@ The parts are not always measured together, so compare absolute times only betwe
                 " rounded up. A real API server has a Node and a daemon pod for each node, and an"
                 " EndpointSlice for each Service, but no other pods. CPU usage is a share of one core, and is"
                 " averaged over {0} s while idle, which can miss [the controller's"
-                " polls](limits.md#size-the-containers) in the two largest clusters. The changes are those of"
-                " the [internal benchmarks](benchmarks-internal.md#cpu-time-per-change), at most one per"
-                " second."
+                " polls](limits.md#size-the-containers) in the two largest clusters. At most one change is"
+                " made per second: an endpoint changes, an address is transferred, a Service is created, or a"
+                " node joins or fails."
             ),
             rows=_large_rows(
                 "Large clusters",
                 ("daemon", "routes", "controller", "the controller's daemon"),
                 ("memory, idle", "peak memory", "CPU usage, idle", "CPU usage during the changes"),
+            ),
+        ),
+        Excerpt(
+            title="Writes to one object",
+            rows=_rows(
+                "Writes to one object",
+                *("Idle", "Rolling update", "All daemons start on new nodes"),
+                *("A range is added to a Service pool", "A range is removed from a Service pool"),
             ),
         ),
         Excerpt(
@@ -261,132 +257,6 @@ The parts are not always measured together, so compare absolute times only betwe
                 ("A daemon starts", "until it can allocate"): "Time until ready",
                 ("A daemon starts", "resident memory"): "Resident memory",
             },
-        ),
-    ),
-)
-
-INTERNAL_PAGE = Page(
-    introduction="""\
-# Internal benchmarks
-
-This page has the results that contributors need in order to notice a regression. `make bench` generates it
-together with the [benchmarks for users](benchmarks.md), and from the same results.
-""",
-    headlines={},
-    excerpts=(
-        Excerpt(
-            title="Allocation stalls",
-            text=(
-                "Each of three daemons has a client that allocates and releases an address every {0} ms"
-                " while an operation runs. *Maximum CPU time* is the most CPU time that a daemon used during"
-                " one such request. Unlike the latency, it barely depends on other processes."
-            ),
-            across="Operation",
-            columns={
-                "longest wait": "Maximum latency",
-                "busy": "Maximum CPU time",
-                "it takes": "Duration of the operation",
-            },
-            rows={
-                (_STALLS, "an elector is replaced, and a new name is served"): (
-                    "Replace an elector, with 10,000 names"
-                ),
-                (_STALLS, "the daemon with all these names is off, and a new name is served"): (
-                    "Serve a new name while a daemon with 10,000 names is down"
-                ),
-                (_STALLS, "it is removed, and the others keep its names"): (
-                    "Remove that daemon, and adopt its names"
-                ),
-                (_STALLS, "the controller counts the addresses of 9,900 pools"): (
-                    "Count the addresses of 9,900 pools for the controller"
-                ),
-                (
-                    _STALLS,
-                    "a scrape of the metrics, with 9,900 pools",
-                ): "Scrape the metrics, with 9,900 pools",
-                (_STALLS, "`check --all`, with 9,900 pools"): "Run `check --all`, with 9,900 pools",
-                (_STALLS, "a member joins, with 9,900 pools"): "Add a member, with 9,900 pools",
-                (_STALLS, "a list of 100,000 allocations"): "List 100,000 allocations",
-                (_STALLS, "a pool of 10,000 ranges is created"): "Create a pool with 10,000 ranges",
-            },
-        ),
-        Excerpt(
-            title="CPU time per change",
-            text=(
-                "Median CPU time of {0} changes in [the large clusters](benchmarks.md#large-clusters), minus"
-                " that of an idle process. It excludes work that runs on a timer, such as the controller's"
-                " reaction to nodes that join or fail. A real node hears of each change from one or two"
-                " members, whereas gossip in a real cluster also delivers several duplicates."
-            ),
-            rows={
-                **_large_rows(
-                    "CPU time per change",
-                    ("daemon", "routes"),
-                    (
-                        "an endpoint change",
-                        "an endpoint change that adds or removes this node's address",
-                        *("an address transfer", "a new Service", "a node joins", "a node fails"),
-                    ),
-                ),
-                **_large_rows("CPU time per change", ("controller",), ("a new Service",)),
-            },
-        ),
-        Excerpt(
-            title="Startup in large clusters",
-            text=(
-                "In [the large clusters](benchmarks.md#large-clusters), the controller starts first. A client"
-                " then creates all Services and EndpointSlices as fast as it can, from a pool that the"
-                " controller's daemon owns. Finally, a new node joins."
-                " All processes, including the API server and etcd, share the machine."
-            ),
-            rows={
-                (_LARGE_STARTS, "the controller has assigned its first address"): (
-                    "A new controller has assigned its first address"
-                ),
-                (_LARGE_STARTS, "all Services are created and have an address"): (
-                    "All Services are created and have an address"
-                ),
-                (_LARGE_STARTS, "controller: CPU time for them"): "CPU time of the controller for them",
-                (_LARGE_STARTS, "the controller's daemon: CPU time for them"): "CPU time of its daemon",
-                (_LARGE_STARTS, "a new daemon can allocate"): "A new daemon can allocate",
-                (_LARGE_STARTS, "its node has all routes and announces its Services"): (
-                    "Its node has all routes, and announces its Services"
-                ),
-                (_LARGE_STARTS, "daemon: CPU time until then"): "CPU time of the daemon until then",
-                (_LARGE_STARTS, "routes: CPU time until then"): "CPU time of `routes` until then",
-            },
-        ),
-        Excerpt(
-            title="API server load",
-            text=(
-                "Load per daemon, from the metrics of an API server with {0} Nodes and {1} pods. {2} nodes"
-                " run the daemon's Kubernetes clients, with the RBAC permissions of the manifests. Idle load"
-                " is averaged over {3} s. In a rolling update, each daemon restarts, and each node's endpoint"
-                " changes twice. A starting API server rejects all requests until it has loaded the RBAC"
-                " roles. Except for the restart, bytes include a share of the API server's own traffic."
-            ),
-            columns={
-                "an idle minute": "One idle minute",
-                "a rolling update": "Rolling update",
-                "a restart of the server": "API server restart",
-                "a rolling update with a Service": "Rolling update with a LoadBalancer Service",
-                "a rolling update with Services": "Rolling update with LoadBalancer Services",
-                "churn of other Services": "Changes to other Services",
-                "a new LoadBalancer": "New LoadBalancer Service",
-            },
-            rows={
-                ("For each node", "requests"): "Requests",
-                ("For each node", "bytes sent"): "Bytes sent by the API server",
-                ("For each node", "watches at the end"): "Open watches afterwards",
-            },
-        ),
-        Excerpt(
-            title="Writes to one object",
-            rows=_rows(
-                "Writes to one object",
-                *("Idle", "Rolling update", "All daemons start on new nodes"),
-                *("A range is added to a Service pool", "A range is removed from a Service pool"),
-            ),
         ),
     ),
 )
@@ -450,20 +320,19 @@ It can also measure larger clusters, network partitions and false failure detect
 )
 
 
-def benchmarks_page(runs: Sequence[BenchmarkRun], layout: Page = BENCHMARKS_PAGE) -> str:
-    """Returns a page of benchmarks, which states the release, commit, machine and date of each table."""
+def benchmarks_page(runs: Sequence[BenchmarkRun]) -> str:
+    """Returns the page of benchmarks, which states the release, commit, machine and date of each table."""
     machines = [*dict.fromkeys(run.machine for run in runs)]
     origins = {
         table.title: _origin(run, machines.index(run.machine) + 1) for run in runs for table in run.tables
     }
-    page = layout.write((table for run in runs for table in run.tables), origins)
+    page = BENCHMARKS_PAGE.write((table for run in runs for table in run.tables), origins)
     legend = "".join(f"{number}. {machine}\n" for number, machine in enumerate(machines, start=1))
     return f"{page}\n## Machines\n\n{legend}"
 
 
 def _origin(run: BenchmarkRun, machine_number: int) -> str:
-    display_names = {name: alias for alias, name in BENCHMARK_ALIASES.items()}
-    options = f"--only {display_names.get(run.name, run.name)}"
+    options = f"--only {run.name}"
     if run.share != 1:
         options += f" --share {run.share:g}"
     return f"{_describe_code(run)}, machine {machine_number}, {run.date}, `{options}`."

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from math import ceil
-from time import perf_counter
 from typing import TypeVar
 
 K = TypeVar("K")
@@ -14,13 +13,6 @@ def percentile(values: Sequence[float], share: float) -> float:
     """Returns the nearest-rank percentile of the values, where `share` is a fraction such as 0.99."""
     ordered = sorted(values)
     return ordered[ceil(share * len(ordered)) - 1]
-
-
-def time_call(job: Callable[[], object]) -> float:
-    """Calls `job` once, and returns the seconds that it took."""
-    began = perf_counter()
-    job()
-    return perf_counter() - began
 
 
 def run_interleaved(jobs: Mapping[K, Callable[[], float]], rounds: int) -> dict[K, list[float]]:

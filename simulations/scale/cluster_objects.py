@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import cache
 from hashlib import sha256
 
@@ -16,7 +17,22 @@ from weaveipam.kube.service_status import SERVICES
 IMAGES = 25
 """The number of images in a Node's status. The kubelet reports up to 50."""
 SERVICE_NAMESPACE = "default"
+CONCURRENCY = 16
+"""The most API requests that `for_each` has in progress concurrently."""
 _READY = {"type": "Ready", "status": "True"}
+
+
+async def for_each(numbers: Iterable[int], work: Callable[[int], Awaitable[object]]) -> None:
+    """Awaits `work` for each number, with up to `CONCURRENCY` calls in progress concurrently."""
+    remaining = iter(numbers)
+
+    async def worker() -> None:
+        for number in remaining:
+            await work(number)
+
+    async with asyncio.TaskGroup() as group:
+        for _ in range(CONCURRENCY):
+            group.create_task(worker())
 
 
 async def create_node(client: Client, name: str, address: str) -> None:

@@ -27,8 +27,8 @@ from typing import Any
 
 import yaml
 
-from simulations.bench.claims import for_each
 from simulations.scale import cluster_objects
+from simulations.scale.cluster_objects import for_each
 from simulations.scale.fleet import KEYRING, PRESET
 from simulations.scale.mock_members import MockMembers
 from simulations.testbeds.apiserver import ApiServer

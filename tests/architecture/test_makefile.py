@@ -173,7 +173,7 @@ def installed(directory: Path) -> list[list[str]]:
         (["demo", "test"], [["runtime.lock", "build.lock"], ["--editable"], ["dev.lock"]]),
         (["test", "wheel", "demo"], [["dev.lock"], ["--editable"]]),
         (["wheel"], [["compiler.lock"], ["runtime.lock", "build.lock"], ["--editable"]]),
-        (["bench"], [["compiler.lock"], ["grpc.lock"], ["runtime.lock", "build.lock"], ["--editable"]]),
+        (["bench"], [["compiler.lock"], ["runtime.lock", "build.lock"], ["--editable"]]),
         (["test", "bench"], [["dev.lock"], ["--editable"]]),
     ],
 )

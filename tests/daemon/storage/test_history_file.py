@@ -8,14 +8,22 @@ from pathlib import Path
 
 import pytest
 
-from ring.address import parse_address, parse_range
-from simulations.bench.history import ended_pod
-from weaveipam.core.protocol.requests.history import ENDED_MAX, GetHistory, History
-from weaveipam.core.protocol.values import Assigned
+from ring.address import Family, Range, parse_address, parse_range
+from weaveipam.core.protocol.requests.history import ENDED_MAX, Ending, GetHistory, History, HistoryEntry
+from weaveipam.core.protocol.values import Allocation, Assigned
 from weaveipam.daemon.storage.history_file import HistoryFile
 from weaveipam.errors import StorageError
 
 BEGAN, AGE_S, BYTES = 1_000_000, 100_000, 10**6
+
+
+def ended_pod(number: int, until: int) -> HistoryEntry:
+    """Returns the history entry of a pod that ran for one minute and exited at the Unix time `until`."""
+    address = parse_range("10.96.0.0/12")[1].start + 1 + number % 250
+    assigned = Assigned("pods", Family.V4, Range(address, address + 1), 12, None)
+    labels = (("namespace", "shop"), ("pod", f"web-{number}"), ("uid", f"{number:036x}"))
+    pod = Allocation(f"cni/pods/{number:064x}/eth0", "default", (assigned,), durable=False, labels=labels)
+    return HistoryEntry(pod._replace(since=until - 60), until, Ending.RELEASED.value)
 
 
 @pytest.fixture

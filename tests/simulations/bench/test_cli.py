@@ -17,45 +17,34 @@ from simulations.bench.results import BenchmarkRun, Results
 from simulations.cli import program
 
 
-@pytest.mark.slow
-def test_parts_are_renewed_one_by_one(tmp_path: Path) -> None:
-    """Each call measures one part, prints it, keeps the other results, and writes the page."""
+@pytest.mark.nightly
+def test_an_interrupted_run_continues(tmp_path: Path, taken: BenchmarkRun) -> None:
+    """An interrupted run names the remaining parts. The same command measures those, and keeps the others."""
     out = tmp_path / "b.md"
-    for name, title in (("ring", "Changes of the ring"), ("sealing", "One datagram")):
-        command = ["bench", "--only", name, "--share", "0.01", "--out", str(out)]
-        outcome = CliRunner().invoke(program, command)
-        assert outcome.exit_code == 0, outcome.output
-        assert f"## {title}" in outcome.stdout
-
-    assert [result.name for result in Results(out.with_suffix(".json"), BenchmarkRun)] == ["ring", "sealing"]
-    assert out.read_text().startswith("# Benchmarks")
-
-
-@pytest.mark.slow
-def test_an_interrupted_run_continues(tmp_path: Path) -> None:
-    """An interrupted run names the remaining parts, and the same command then measures only those."""
-    command = ["bench", "--only", "ring,sealing", "--share", "0.01", "--out", str(tmp_path / "b.md")]
+    Results(out.with_suffix(".json"), BenchmarkRun).put(taken)
+    command = ["bench", "--only", "queries,mass-start", "--share", "0.0005", "--out", str(out)]
     with subprocess.Popen([sys.executable, "-m", "simulations", *command], stderr=subprocess.PIPE) as first:
         assert first.stderr is not None
-        assert any(b"sealing: Encryption" in line for line in first.stderr)
+        assert any(b"mass-start: Mass pod start" in line for line in first.stderr)
         first.terminate()
-        assert b"remaining: sealing. Repeat the command" in first.stderr.read()
+        assert b"remaining: mass-start. Repeat the command" in first.stderr.read()
 
     second = CliRunner().invoke(program, command)
 
     assert (130, 0) == (first.returncode, second.exit_code)
-    assert "## One datagram" in second.stdout
-    assert "## Changes of the ring" not in second.stdout
-    assert [run.name for run in Results(tmp_path / "b.json", BenchmarkRun)] == ["ring", "sealing"]
-    assert (tmp_path / "b.md").read_text().startswith("# Benchmarks")
+    assert "## Pods at once" in second.stdout
+    assert "## Queries" not in second.stdout
+    stored = {run.name for run in Results(out.with_suffix(".json"), BenchmarkRun)}
+    assert stored == {"cni", "mass-start", "queries"}
+    assert out.read_text().startswith("# Benchmarks")
     assert not [*tmp_path.glob("*.progress")]
 
 
-def test_the_default_parts_are_the_published_ones() -> None:
-    """A full run measures exactly the parts whose results the manual has."""
+def test_every_part_is_published() -> None:
+    """The manual has the results of every part, and of no other."""
     stored = Results(Path(__file__).parents[3] / PAGE.with_suffix(".json"), BenchmarkRun)
 
-    assert {run.name for run in stored} == {name for name, part in BENCHMARKS.items() if part.is_published}
+    assert {run.name for run in stored} == BENCHMARKS.keys()
 
 
 @pytest.mark.nightly
@@ -63,14 +52,14 @@ def test_a_part_that_fails_leaves_the_others(tmp_path: Path) -> None:
     """The page is written, the error names the failed part, and the exit status is 1."""
     out, deep = tmp_path / "b.md", tmp_path / ("deep" * 25)  # too long a path for a daemon's sockets
     deep.mkdir()
-    command = [sys.executable, "-m", "simulations", "bench", "--only", "flood,sealing", "--share", "0.01"]
+    command = [sys.executable, "-m", "simulations", "bench", "--only", "mass-start,routes", "--share", "0.01"]
     ran = subprocess.run(
         [*command, "--out", out], env={**os.environ, "TMPDIR": str(deep)}, capture_output=True, check=False
     )
 
     assert ran.returncode == 1
-    assert b"flood was not measured" in ran.stderr
-    assert b"## One datagram" in ran.stdout
+    assert b"mass-start was not measured" in ran.stderr
+    assert b"## Routes per node" in ran.stdout
     assert out.exists()
 
 
@@ -102,7 +91,6 @@ def test_the_page_is_rewritten_without_measuring(tmp_path: Path, taken: Benchmar
     assert (outcome.exit_code, outcome.output) == (0, "")
     assert out.with_suffix(".json").read_text() == before
     assert out.read_text().startswith("# Benchmarks")
-    assert (tmp_path / "b-internal.md").read_text().startswith("# Internal benchmarks")
 
 
 def test_a_comparison_says_what_got_slower(tmp_path: Path, run_of: Callable[..., BenchmarkRun]) -> None:

@@ -7,13 +7,13 @@ from pathlib import Path
 import pytest
 
 from simulations.bench.bench import Bench
-from simulations.bench.footprint import measure_startup
+from simulations.bench.footprint import measure
 
 
 @pytest.mark.nightly
 def test_a_daemon_starts_with_what_it_gave(tmp_path: Path) -> None:
     """Each kind of start is measured, and stored allocations use memory."""
-    table = measure_startup(Bench(tmp_path, lambda _: None, share=0.1), (5_000,))
+    (table,) = measure(Bench(tmp_path, lambda _: None, share=0.1), (5_000,))
 
     *_, memory = (row.values for row in table.rows)
     assert table.columns == ["new", "again", "with 5,000 allocations"]

@@ -10,7 +10,7 @@ import yaml
 
 from simulations.bench import large_clusters
 from simulations.bench.bench import Bench
-from simulations.bench.published import BENCHMARKS_PAGE, INTERNAL_PAGE
+from simulations.bench.published import BENCHMARKS_PAGE
 from simulations.testbeds.apiserver import PROGRAMS, find_programs
 
 ROOT = Path(__file__).parents[3]
@@ -27,18 +27,11 @@ def test_real_nodes_follow_the_mock_members(
     monkeypatch.chdir(ROOT)
     bench = Bench(tmp_path_factory.mktemp("large"), lambda _: None, share=0.03)
 
-    tables = large_clusters.measure(bench, [large_clusters.TARGET_SIZE])
+    (table,) = large_clusters.measure(bench, [large_clusters.TARGET_SIZE])
 
-    values = {(table.title, row.text): row.values[0] for table in tables for row in table.rows}
-    titles = {table.title for table in tables}
-    excerpts = (*BENCHMARKS_PAGE.excerpts, *INTERNAL_PAGE.excerpts)
-    published = {key for excerpt in excerpts for key in excerpt.rows if key[0] in titles}
-    assert {tuple(table.columns) for table in tables} == {("30 nodes, 60 Services",)}
-    assert {title for title, _ in published} == titles
-    assert published <= values.keys()
-    # Cheap changes can be below the noise. This one runs iptables, and takes about 70 ms, whereas the idle
-    # CPU time that is subtracted is about 1 ms.
-    assert 0.005 < (values[large_clusters.COSTS, "routes: a new Service"] or 0) < 1.0
+    (excerpt,) = (excerpt for excerpt in BENCHMARKS_PAGE.excerpts if excerpt.title == table.title)
+    assert table.columns == ["30 nodes, 60 Services"]
+    assert {(table.title, row.text) for row in table.rows} == excerpt.rows.keys()
 
 
 @pytest.mark.sources

@@ -6,12 +6,8 @@ from dataclasses import replace
 from itertools import combinations
 from pathlib import Path
 
-import pytest
-
-from simulations.bench.page import Page
 from simulations.bench.published import (
     BENCHMARKS_PAGE,
-    INTERNAL_PAGE,
     SCALE_PAGE,
     benchmarks_page,
     scale_page,
@@ -23,16 +19,13 @@ ROOT = Path(__file__).parents[3]
 PAGE = ROOT / "docs" / "reference" / "benchmarks.md"
 
 
-@pytest.mark.parametrize(
-    ("name", "layout"), [(PAGE.name, BENCHMARKS_PAGE), ("benchmarks-internal.md", INTERNAL_PAGE)]
-)
-def test_the_benchmarks_are_those_of_their_file(name: str, layout: Page) -> None:
+def test_the_benchmarks_are_those_of_their_file() -> None:
     """The page has all its sentences and rows, so a renamed row cannot vanish from it."""
-    text = benchmarks_page([*Results(PAGE.with_suffix(".json"), BenchmarkRun)], layout)
+    text = benchmarks_page([*Results(PAGE.with_suffix(".json"), BenchmarkRun)])
 
-    assert text == PAGE.with_name(name).read_text()
-    assert text.count("\n- ") == len(layout.headlines)
-    assert text.count("\n| ") == sum(2 + len(excerpt.rows) for excerpt in layout.excerpts)
+    assert text == PAGE.read_text()
+    assert text.count("\n- ") == len(BENCHMARKS_PAGE.headlines)
+    assert text.count("\n| ") == sum(2 + len(excerpt.rows) for excerpt in BENCHMARKS_PAGE.excerpts)
 
 
 def test_the_scale_page_is_that_of_its_file() -> None:
@@ -50,7 +43,7 @@ def test_the_page_says_where_its_parts_were_measured(taken: BenchmarkRun) -> Non
     rows = [Row(text="resident memory", unit="B", values=[1])]
     table = Table(title="A daemon starts", text="A probe every 2 ms.", columns=[3], rows=rows)
 
-    page = benchmarks_page([replace(taken, name="rushing", share=0.1, tables=[table])])
+    page = benchmarks_page([replace(taken, name="mass-start", share=0.1, tables=[table])])
 
     assert page.endswith(
         "|\n\nweaveipam 1.2.3 (commit abcdef), machine 1, 2026-01-02, `--only mass-start --share 0.1`.\n"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulations.bench.timing import run_interleaved, time_call
+from simulations.bench.timing import run_interleaved
 
 
 def test_jobs_take_turns() -> None:
@@ -17,4 +17,3 @@ def test_jobs_take_turns() -> None:
 
     assert called == ["a", "b"] * 3
     assert taken == {"a": [1.0, 3.0, 5.0], "b": [2.0, 4.0, 6.0]}
-    assert time_call(lambda: None) >= 0

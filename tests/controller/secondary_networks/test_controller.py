@@ -73,6 +73,20 @@ async def test_pools_are_created_and_widened_while_a_node_is_down(
         assert (await site.add("wide", "web")).startswith("10.32.1."), "the pod network's pool comes last"
 
 
+async def test_a_network_name_selects_a_network_without_pools(
+    any_kubeconfig: Path, daemon: Daemon, tmp_path: Path
+) -> None:
+    """A NAD falls back to the default network only if its `network_name` is no network at all."""
+    daemon.ask("POST", "/v1/pools", {"name": "shared", "ranges": "192.168.2.0/24", "manual": True})
+    daemon.ask("POST", "/v1/networks", {"name": "red"})
+    async with running(any_kubeconfig, [daemon], tmp_path) as site:
+        await site.put("red", "192.168.2.0/24", network_name="red")
+        await site.put("blue", "192.168.2.0/24", network_name="blue")
+
+        assert "of network red" in await site.event("red", "PoolCreated")
+        assert "pods share pool shared" in await site.event("blue", "SharedPool")
+
+
 async def test_each_replica_gets_its_preallocated_address(
     any_kubeconfig: Path, daemon: Daemon, tmp_path: Path
 ) -> None:

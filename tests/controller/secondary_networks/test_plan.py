@@ -165,3 +165,17 @@ def test_a_derived_pool_that_is_given_to_services_is_not_widened() -> None:
     """The pool keeps its name, its label and `manual`, but no longer follows its NAD."""
     name, *_ = plan([nad()], pool("10.9.0.0/24", "nad.shop.lan", labels=DERIVED, services="layer2"))
     assert name.startswith("nad.shop.lan-")
+
+
+def test_a_pass_parses_only_the_pools_that_have_changed() -> None:
+    """A layout that follows another reuses its parsed ranges, and has none of a changed or deleted pool."""
+    nads = [nad(f"n{index}", range=f"10.0.{index}.30-10.0.{index}.70/24") for index in range(3)]
+    kept, narrowed, deleted = (pool(f"10.0.{index}.0/24", f"p{index}") for index in range(3))
+    earlier = layout_of(nads, kept, narrowed, deleted)
+
+    layout = Layout(nads, {"p0": kept, "p1": pool("10.0.1.0-10.0.1.40", "p1")}, (), earlier)
+
+    assert layout.addresses_of([kept]) is earlier.addresses_of([kept])
+    planner = Planner(layout, has_whereabouts=False)
+    missing = [texts_of(planner.plan(it).missing) for it in nads]
+    assert missing == [[], ["10.0.1.41-10.0.1.70"], ["10.0.2.30-10.0.2.70"]]

@@ -9,17 +9,23 @@ from __future__ import annotations
 
 from collections import defaultdict
 from contextlib import suppress
+from functools import lru_cache
 
 from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.controller.address_set import AddressSet, address_set
 from weaveipam.controller.pools.derived import KEEP_LABEL, is_derived
-from weaveipam.controller.pools.spec import addresses_in, network_of_pool
+from weaveipam.controller.pools.spec import network_of_pool
 from weaveipam.controller.secondary_networks.nads import Layout
+from weaveipam.core.decisions.pool_change import POOLS_MAX
 
 
 def imported_subnet(pool: PoolDefinition) -> AddressSet:
     """Returns the CIDR in a pool name of the form `[NETWORK-]ADDRESS-LENGTH[-NUMBER]`, or an empty set."""
-    name = pool["name"].removeprefix(f"{network_of_pool(pool)}-")
+    return _subnet_in(pool["name"].removeprefix(f"{network_of_pool(pool)}-"))
+
+
+@lru_cache(maxsize=POOLS_MAX)
+def _subnet_in(name: str) -> AddressSet:
     for text in (name, name.rpartition("-")[0]):
         address, _, length = text.rpartition("-")
         with suppress(ValueError):
@@ -35,14 +41,16 @@ def unlabelled_imports(layout: Layout) -> dict[str, str]:
     namespaces shared a range. Such a pool still has its whole CIDR, so a pool that has shrunk is never
     labelled again.
     """
+    candidates = [
+        name
+        for name, pool in layout.pools.items()
+        if pool.get("manual") and not is_derived(pool) and KEEP_LABEL not in pool.get("labels", ())
+        if not pool.get("services") and imported_subnet(pool) == layout.addresses_of([pool])
+    ]
+    if not candidates:
+        return {}
     namespaces: defaultdict[str, set[str]] = defaultdict(set)
     for nad in layout.nads:
         for pool in layout.pools_in(layout.network_of(nad), nad.addresses):
             namespaces[pool["name"]].add(nad.namespace)
-    shared = (layout.pools[name] for name, pool_namespaces in namespaces.items() if len(pool_namespaces) > 1)
-    return {
-        pool["name"]: min(namespaces[pool["name"]])
-        for pool in shared
-        if pool.get("manual") and not is_derived(pool) and KEEP_LABEL not in pool.get("labels", ())
-        if not pool.get("services") and imported_subnet(pool) == addresses_in([pool])
-    }
+    return {name: min(namespaces[name]) for name in candidates if len(namespaces[name]) > 1}

@@ -10,14 +10,14 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping
-from typing import NamedTuple
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
 
 from cni.nad import NadIpam, read_nad
-from ring.address import parse_range
 from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.controller.address_set import AddressSet, union_of
-from weaveipam.controller.pools.spec import addresses_in, network_of_pool, ranges_of, usable_in
+from weaveipam.controller.pools.spec import addresses_in, network_of_pool, usable_in
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.integrations.migration.range_index import RangeIndex
 from weaveipam.kube.client import Kind, Object
@@ -27,7 +27,8 @@ from weaveipam.kube.objects import only_identity
 NADS = Kind("network-attachment-definitions", "k8s.cni.cncf.io", name="NetworkAttachmentDefinition")
 
 
-class Nad(NamedTuple):
+@dataclass(frozen=True)
+class Nad:
     """One `ipam` block of a NAD."""
 
     namespace: str
@@ -38,7 +39,7 @@ class Nad(NamedTuple):
         """Returns `NAMESPACE/NAME`, which is how Multus refers to the NAD in a pod's network status."""
         return f"{self.namespace}/{self.name}"
 
-    @property
+    @cached_property
     def addresses(self) -> AddressSet:
         """All addresses that the NAD's ranges can assign."""
         return union_of(*(AddressSet.of(family, part) for family, part in self.ipam.addresses))
@@ -50,14 +51,14 @@ class Nad(NamedTuple):
 
 
 def reduce_nad(item: Object) -> Object:
-    """Reduces a NAD object to its identifying metadata, with the parsed IPAM blocks under `ipam`."""
-    return {**only_identity(item), "ipam": read_nad(item)}
+    """Reduces a NAD object to its identifying metadata, with a `Nad` for each IPAM block under `ipam`."""
+    return {**only_identity(item), "ipam": tuple(Nad(*key_of(item), ipam) for ipam in read_nad(item))}
 
 
 def nads_in(items: Iterable[Object]) -> dict[Nad, Object]:
     """Returns the IPAM blocks of reduced NAD objects, oldest first, each mapped to its object."""
     oldest_first = sorted(items, key=lambda item: (item["metadata"]["creationTimestamp"], key_of(item)))
-    return {Nad(*key_of(item), ipam): item for item in oldest_first for ipam in item["ipam"]}
+    return {nad: item for item in oldest_first for nad in item["ipam"]}
 
 
 class NetworkIndex:
@@ -87,16 +88,25 @@ class Layout:
         nads: All NADs that use our IPAM plugin.
         pools: The definition of each pool, by name.
         networks: The names of the networks that exist.
+        earlier: An earlier snapshot. The ranges of the pools that have not changed are not parsed again.
     """
 
     def __init__(
-        self, nads: Iterable[Nad], pools: Mapping[str, PoolDefinition], networks: Collection[str]
+        self,
+        nads: Iterable[Nad],
+        pools: Mapping[str, PoolDefinition],
+        networks: Collection[str],
+        earlier: Layout | None = None,
     ) -> None:
         self.nads = [*nads]
         self.pools: dict[str, PoolDefinition] = {}
         self._index = NetworkIndex()
-        for table in pools.values():
-            self.note_pool(table)
+        self._addresses: dict[str, AddressSet] = {}
+        for name, table in pools.items():
+            if earlier is not None and earlier.pools.get(name) is table:
+                self._add_pool(table, earlier.addresses_of([table]))
+            else:
+                self.note_pool(table)
         self.fallbacks: dict[str, Nad] = {}
         """The `network_name` values that fall back to the default network, each with a NAD that does so."""
         for nad in self.nads:
@@ -108,9 +118,18 @@ class Layout:
 
     def note_pool(self, table: PoolDefinition) -> None:
         """Records a new or widened pool."""
-        self.pools[table["name"]] = table
-        for family, part in map(parse_range, ranges_of(table)):
-            self._index.add(network_of_pool(table), AddressSet.of(family, part), table["name"])
+        self._add_pool(table, addresses_in([table]))
+
+    def _add_pool(self, table: PoolDefinition, addresses: AddressSet) -> None:
+        name = table["name"]
+        self.pools[name], self._addresses[name] = table, addresses
+        self._index.add(network_of_pool(table), addresses, name)
+
+    def addresses_of(self, pools: Sequence[PoolDefinition]) -> AddressSet:
+        """Returns all addresses of some of this snapshot's pools, including excluded addresses."""
+        if len(pools) == 1:
+            return self._addresses[pools[0]["name"]]
+        return union_of(*(self._addresses[pool["name"]] for pool in pools))
 
     def pools_in(self, network: str, addresses: AddressSet) -> list[PoolDefinition]:
         """Returns the pools of a network that contain any of these addresses, sorted by name."""

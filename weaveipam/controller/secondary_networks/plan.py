@@ -27,7 +27,7 @@ from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.config.pool_origin import pool_name_of_nad
 from weaveipam.controller.address_set import AddressSet, address_set, texts_of, union_of
 from weaveipam.controller.pools.derived import is_derived, may_shrink
-from weaveipam.controller.pools.spec import addresses_in, network_of_pool, ranges_of
+from weaveipam.controller.pools.spec import network_of_pool, ranges_of
 from weaveipam.controller.secondary_networks.imports import imported_subnet
 from weaveipam.controller.secondary_networks.nads import Layout, Nad, NetworkIndex
 from weaveipam.core.protocol.name_pools import size_without_names
@@ -62,11 +62,11 @@ class Planner:
         """
         The subnets of imported pools. They are safe to use, because the import recorded all used addresses.
         """
+        whereabouts_nads = [nad for nad in layout.nads if nad.ipam.type == WHEREABOUTS]
         for name, pool in layout.pools.items():
-            if is_derived(pool) and not pool.get("disabled"):
+            if whereabouts_nads and is_derived(pool) and not pool.get("disabled"):
                 self._imports.add(network_of_pool(pool), imported_subnet(pool), name)
-        whereabouts_nads = (nad for nad in layout.nads if has_whereabouts and nad.ipam.type == WHEREABOUTS)
-        foreign = [nad for nad in whereabouts_nads if not self._is_imported(nad)]
+        foreign = [nad for nad in whereabouts_nads if has_whereabouts and not self._is_imported(nad)]
         self.foreign = frozenset(foreign)
         """
         The NADs that whereabouts may still be serving.
@@ -99,13 +99,13 @@ class Planner:
             return NadPlan(AddressSet())
         network = self._layout.network_of(nad)
         pools = self._layout.pools_in(network, nad.addresses)
-        missing = nad.addresses - addresses_in(pools)
+        missing = nad.addresses - self._layout.addresses_of(pools)
         if nad in self.foreign:
             return NadPlan(AddressSet(), (_not_imported(missing),) if missing else ())
         if missing and (obstacle := self._find_obstacle(network, missing)):
             return NadPlan(AddressSet(), (obstacle,))
         events = [*_conflicts_with_pools(nad, pools)]
-        if others := self._foreign_index.overlapping(network, missing):
+        if missing and (others := self._foreign_index.overlapping(network, missing)):
             conflicting = missing & union_of(*(self._foreign_addresses[name] for name in others))
             events.append(
                 _conflict(conflicting, f"whereabouts manages for {listed(others)} until it is imported")

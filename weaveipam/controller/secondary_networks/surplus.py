@@ -102,7 +102,7 @@ class SurplusCollector:
         for name, table in layout.pools.items():
             if name in named or not may_shrink(table):
                 continue
-            remaining = addresses_in([table]) - union_of(*needed[name])
+            remaining = layout.addresses_of([table]) - union_of(*needed[name])
             if (
                 remaining
                 and (pool := self._manager.pools.get(name))

@@ -8,13 +8,14 @@ import pty
 import re
 import sys
 import termios
+from collections.abc import Callable
 
 import click
 import pytest
 import yaml
 
 from weaveipam.cli.common import Failure
-from weaveipam.cli.output import Table, emit
+from weaveipam.cli.output import LONG_ROWS, Table, emit
 
 COLUMNS = "name size more+"
 ROWS = (
@@ -110,6 +111,16 @@ def test_a_terminal_gets_a_table_that_fits() -> None:
 
     assert "NAME" in shown
     assert "[bold]k[/bold]" in shown
+
+
+def test_a_long_table_that_fits_is_cheap(steps: Callable[[Callable[[], object]], int]) -> None:
+    """On a terminal, a long table that needs no wrapping costs less than a short one that rich lays out."""
+    short, long = (
+        Table(COLUMNS, [{"name": "a", "size": 7}] * count) for count in (LONG_ROWS // 2, LONG_ROWS)
+    )
+
+    assert ["a        7"] * LONG_ROWS == on_terminal(long).splitlines()[1:]
+    assert steps(lambda: on_terminal(long)) < steps(lambda: on_terminal(short))
 
 
 def test_addresses_and_numbers_are_never_broken() -> None:

@@ -2,7 +2,7 @@
 Prints the results of commands in the format that `--output` selects, such as tables, JSON or YAML.
 
 On a terminal, tables are fitted to the window with rich, which is imported only in that case. Pipes and `-o
-wide` get plain columns.
+wide` get plain columns, and so does a long table that already fits.
 """
 
 from __future__ import annotations
@@ -30,6 +30,8 @@ Row: TypeAlias = Mapping[str, object]
 
 PROGRESS_S = 2.0
 """Seconds between progress messages."""
+LONG_ROWS = 100
+"""The number of rows from which a table that fits the terminal bypasses rich, which takes 0.5 ms per row."""
 _UNBROKEN = re.compile(r"(?=.*[.:])[0-9a-fTZ.:/,-]+")
 """Matches text that must not be wrapped: addresses, ranges, lists of them, and timestamps."""
 
@@ -190,7 +192,17 @@ def _print_table(table: Table, *, wide: bool) -> None:
         print_plain_tables([table], wide=wide)
         return
     fields, numeric = _choose_columns(table, wide=False)
-    _print_rich([field.upper() for field in fields], _format_rows(table, fields, wide=False), numeric)
+    headers, rows = [field.upper() for field in fields], _format_rows(table, fields, wide=False)
+    if len(rows) >= LONG_ROWS and _fits_terminal(headers, rows):
+        print_plain_tables([table], wide=False)
+    else:
+        _print_rich(headers, rows, numeric)
+
+
+def _fits_terminal(headers: list[str], rows: list[list[str]]) -> bool:
+    """Returns whether a table fits the terminal's width without wrapping."""
+    widths = [max(map(len, column)) for column in zip(headers, *rows, strict=True)]
+    return sum(widths) + 2 * len(widths) <= get_terminal_size().columns
 
 
 def _choose_columns(table: Table, *, wide: bool) -> tuple[list[str], list[bool]]:
@@ -240,9 +252,8 @@ def _print_rich(headers: list[str], rows: list[list[str]], numeric: list[bool]) 
     If wrapping would cut a header, or take more lines than a vertical list of all cells, prints that list
     instead.
     """
-    widths = [max(map(len, column)) for column in zip(headers, *rows, strict=True)]
     width = get_terminal_size().columns
-    if sum(widths) + 2 * len(widths) > width:
+    if not _fits_terminal(headers, rows):
         rows = [[_one_address_per_line(cell) for cell in row] for row in rows]
     table = _render_rich_table(headers, rows, numeric, width)
     list_lines = (len(headers) + 1) * len(rows)

@@ -5,21 +5,23 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from functools import cache
 
-from ring.address import format_address, meeting
+from ring.address import format_address
 from weaveipam.cli.common import ask, failing_on, note
 from weaveipam.cli.imports.addresses import ImportOptions
 from weaveipam.cli.imports.workbooks import is_workbook, load_sheets
 from weaveipam.cli.imports.workbooks.builder import Limits
 from weaveipam.cli.memory_budget import ADVICE, MemoryBudget
 from weaveipam.cli.output import StepCounter
+from weaveipam.cli.records.cluster_map import ClusterMap
 from weaveipam.client import api
-from weaveipam.core.protocol.values import DEFAULT_NETWORK, PoolRange
+from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.core.protocol.wording import listed
 from weaveipam.integrations.migration.address_cells import PREFIX
 from weaveipam.integrations.migration.address_list import read_list
 from weaveipam.integrations.migration.address_sheets import read_sheets
+from weaveipam.integrations.migration.allocation_records import AllocationRecord, RecordedRange
 from weaveipam.integrations.migration.entries import Address, Findings, FormatError
-from weaveipam.integrations.migration.range_index import RangeIndex, as_range
+from weaveipam.integrations.migration.range_index import as_range
 
 CELLS_PER_MIB = 15_625
 """How the limit on a workbook's cells follows `--max-size`. The default allows a million."""
@@ -55,19 +57,16 @@ def _pool_test(options: ImportOptions) -> Callable[[Address], bool]:
     """Returns a test of whether the import's pools could allocate an address. It asks the daemon once."""
 
     @cache
-    def ranges() -> RangeIndex[PoolRange]:
+    def cluster() -> ClusterMap:
         from weaveipam.config.pools import parse_pool  # noqa: PLC0415 - slow to import
 
-        index: RangeIndex[PoolRange] = RangeIndex()
-        for pool in (parse_pool(it["definition"]) for it in ask(api.POOLS)):
-            if pool.network == (options.network or DEFAULT_NETWORK) and options.pool in {None, pool.name}:
-                for part in pool.ranges:
-                    index.add(part.family, part.range, part)
-        return index
+        return ClusterMap([parse_pool(it["definition"]) for it in ask(api.POOLS)], ring=(), reachable=())
 
     def is_in_pool(address: Address) -> bool:
-        parts = (part for part in ranges().at(address) if part.gateway != address[1])
-        return any(not meeting(part.excluded, as_range(address)[1]) for part in parts)
+        record = AllocationRecord(
+            "", options.network or DEFAULT_NETWORK, (RecordedRange(*as_range(address), ""),)
+        )
+        return cluster().check_pools(record, options.pool) is None and cluster().find_gateway(record) is None
 
     return is_in_pool
 

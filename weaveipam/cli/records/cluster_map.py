@@ -66,14 +66,18 @@ class ClusterMap:
 
     def check_gateways(self, record: AllocationRecord) -> Result | None:
         """Returns a failure if a container's address is a gateway. Other clients may claim a gateway."""
-        if not record.key.startswith(CNI):
+        if not record.key.startswith(CNI) or (gateway := self.find_gateway(record)) is None:
             return None
+        address, pool = gateway
+        return Result.failed(Reason.INVALID, f"{address} is the gateway of pool {pool.name}. Restart the pod")
+
+    def find_gateway(self, record: AllocationRecord) -> tuple[RecordedRange, Pool] | None:
+        """Returns the first of a record's addresses that is a gateway, with its pool, or None."""
         for address, pool in self.pools_of(record):
             if any(
                 (part.family, part.gateway) == (address.family, address.range.start) for part in pool.ranges
             ):
-                detail = f"{address} is the gateway of pool {pool.name}. Restart the pod"
-                return Result.failed(Reason.INVALID, detail)
+                return address, pool
         return None
 
     def check_enabled(self, record: AllocationRecord, reason: Reason) -> Result | None:

@@ -25,6 +25,8 @@ def complete(socket: Path, *words: str) -> list[str]:
     ("words", "expected"),
     [
         (("pool", "show", ""), ["p"]),
+        (("pool", "show", "p"), ["p"]),
+        (("pool", "show", "w"), []),
         (("allocations", "--pool", ""), ["p"]),
         (("allocations", "--node", "n"), ["n1"]),
         (("release", "--key", "fi"), ["first"]),

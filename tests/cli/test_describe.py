@@ -92,6 +92,21 @@ def test_a_pool_shows_its_settings(daemon: Daemon) -> None:
     assert "order" not in text
 
 
+def test_a_node_shows_its_pools_but_not_their_findings(tmp_path: Path) -> None:
+    """A node's description omits Service pools, and does not check every pool for problems of its own."""
+    with lone_daemon(tmp_path, "p=10.32.0.0/24") as daemon:
+        daemon.ask("POST", "/v1/pools", {"name": "lb", "ranges": "10.7.0.0/28", "services": "local"})
+        daemon.ask("POST", "/v1/pools", {"name": "held", "ranges": "10.8.0.0/28", "hold": ["10.8.0.5"]})
+
+        node = daemon.ask("GET", "/v1/cluster/describe/n1?kind=node")
+        pool = daemon.ask("GET", "/v1/cluster/describe/held?kind=pool")
+
+    (free,) = (fact["text"] for fact in node["facts"] if fact["label"] == "Free")
+    assert [part.split()[-1] for part in free.split(", ")] == ["held", "p"]
+    assert "restore-unfinished" not in [finding["kind"] for finding in node["findings"]]
+    assert "restore-unfinished" in [finding["kind"] for finding in pool["findings"]]
+
+
 def test_a_long_list_is_shortened(daemon: Daemon) -> None:
     """A large pool shows its lowest addresses, and the command that it names prints all of them."""
     addresses = [f"10.6.{40 + number // 250}.{number % 250}" for number in range(LISTED_MAX + 16)]

@@ -51,7 +51,11 @@ def _list_keys(prefix: str) -> list[str]:
     return [entry["key"] for entry in ask(api.allocations().filtering(prefix=prefix, limit=SHOWN_MAX))]
 
 
-complete_pool: Complete = partial(_complete, lambda _: [pool["name"] for pool in ask(api.POOLS)])
+def _list_pools(prefix: str) -> list[str]:
+    return [pool["name"] for pool in ask(api.POOLS.filtering(prefix=prefix, limit=SHOWN_MAX))]
+
+
+complete_pool: Complete = partial(_complete, _list_pools)
 complete_member: Complete = partial(_complete, lambda _: [member["name"] for member in ask(api.MEMBERS)])
 complete_network: Complete = partial(_complete, lambda _: [network["name"] for network in ask(api.NETWORKS)])
 complete_key: Complete = partial(_complete, _list_keys)

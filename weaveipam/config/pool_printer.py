@@ -21,6 +21,7 @@ from weaveipam.config.range_drafts import cidr_length, written_of
 from weaveipam.core.protocol.values import NO_ATTRIBUTES, Attributes, Pool, PoolRange
 
 _POOL_LEVEL_SETTINGS = {key: setting for key, setting in SETTINGS.items() if setting not in RANGE_SETTINGS}
+_EMPTY: tuple[object, ...] = ("", (), [], {})
 
 
 def pool_table(pool: Pool, *, subnets: bool | None = None) -> PoolDefinition:
@@ -54,7 +55,7 @@ def pool_table(pool: Pool, *, subnets: bool | None = None) -> PoolDefinition:
     table: dict[str, object] = {}
     for key, setting in _POOL_LEVEL_SETTINGS.items():
         value = converted[key] if key in converted else getattr(pool, setting.attribute)
-        if value not in (setting.default, "", (), [], {}):
+        if value != setting.default and value not in _EMPTY:
             table[key] = list(value) if isinstance(value, tuple) else value
     return cast("PoolDefinition", table | gateway)  # a test compares its keys with `SETTINGS`
 

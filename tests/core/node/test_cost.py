@@ -14,9 +14,10 @@ import pytest
 from ring.address import Family, Range
 from support.cluster import MakeCluster, MakePool
 from weaveipam.core.decisions.pool_change import OVERLAPS_MAX, clashes
+from weaveipam.core.protocol.name_pools import is_automatic
 from weaveipam.core.protocol.requests.allocation import Allocate, Release, Want
 from weaveipam.core.protocol.requests.conflicts import GetCheck
-from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolChanged
+from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolChanged, PoolList
 from weaveipam.core.protocol.values import Pool, PoolRange
 
 Steps = Callable[[Callable[[], object]], int]
@@ -167,6 +168,28 @@ def bytes_allocated(work: Callable[[], object]) -> int:
 
 
 @pytest.mark.usefixtures("no_collector")
+def test_a_selection_of_pools_counts_no_others(cluster: MakeCluster, steps: Steps) -> None:
+    """Listing the pools with a prefix, or those that serve no pods, costs the same among many pools."""
+    queries = {
+        GetPools((), starting_with=("p001", 3)): ["p0010", "p0011", "p0012"],
+        GetPools((), starting_with=("p0001", 3)): ["p0001"],
+        GetPools((), starting_with=("q", 3)): [],
+        GetPools((), with_managed=True): ["p0000"],
+    }
+    found = []
+    for count in (SMALL, LARGE):
+        it = cluster()
+        first, *others = pools_of(count)
+        it.form("a", replace(first, services="local"), *others)
+        it.run(2)
+        for query, names in queries.items():
+            listed = it.answer("a", query)
+            assert isinstance(listed, PoolList)
+            assert names == [use.pool.name for use in listed.pools if not is_automatic(use.pool)]
+        found.append(sum(steps(partial(it.answer, "a", query)) for query in queries))
+    assert found[1] < LINEAR * found[0]
+
+
 def test_only_neighbouring_ranges_are_compared() -> None:
     """
     The overlap check compares only adjacent ranges, and does not copy the remaining ones for each.

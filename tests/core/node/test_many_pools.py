@@ -162,7 +162,7 @@ def layout(pools: Pools) -> object:
             for ring in pools.rings()
         ],
         [(pools.range_at(ring, at), pools.preallocated_to(ring, Range(at, at + 1))) for ring, at in places],
-        [(pool, pools.parent(pool.name)) for pool in pools],
+        [(pool, pools.parent(pool.name), pools.slices_of(pool.name)) for pool in pools],
         (pools.names("default"), pools.has_kinds("default"), pools.size, pools.counts),
         (pools.disabled_or_limited, pools.client_dependent),
     )
@@ -187,6 +187,9 @@ def test_changes_lead_to_the_state_of_a_start(seed: int) -> None:
         cluster.ask(rng.choice("ab"), Release(f"k{rng.randrange(5)}"), 0.01)
 
         assert layout(Pools(node._decisions.acceptor.state.pools, 0)) == layout(local.pools)
+        assert sorted(local.pools.spaces) == [
+            it for pool in local.pools for it in local.pools.slices_of(pool.name)
+        ]
         assert [] == audit(local)
         assert local.rings.size == sum(run.size for ring in local.rings.all().values() for run in ring)
         stored = sorted(key for key in cluster.hosts[host].disk if key.kind == "Resting")

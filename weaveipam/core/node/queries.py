@@ -189,12 +189,19 @@ class Queries:
 
     def _list_pools(self, query: GetPools) -> PoolList:
         pools, names = self._local.pools, self._pools(query.page, query.only)
-        if query.containing is not None and names is not None:
+        if names is None:
+            return PoolList(views.pool_uses(self._local, self._reachable()))
+        selected = set(names)
+        if query.containing is not None:
             family, address = query.containing
             ranges = (Range(address, address + 1),)
             spans = (RingRanges(ring, ranges) for ring in pools.rings() if ring.family is family)
-            names = [*{*names, *(pool.name for pool in pools.overlapping(spans))}]
-        return PoolList(views.pool_uses(self._local, self._reachable(), names))
+            selected.update(pool.name for pool in pools.overlapping(spans))
+        if query.starting_with is not None:
+            selected.update(pools.starting_with(*query.starting_with))
+        if query.with_managed:
+            selected.update(pools.managed)
+        return PoolList(views.pool_uses(self._local, self._reachable(), selected))
 
     def _networks(self, only: str | None) -> Networks:
         config = self._decisions.acceptor.state.config

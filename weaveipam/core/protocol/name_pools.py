@@ -37,7 +37,9 @@ def automatic_pool(network: str) -> Pool:
 
 def is_automatic(pool: Pool) -> bool:
     """Returns whether a pool is the automatic name pool of its network."""
-    return is_name_pool(pool) and pool.name == automatic_name(pool.network)
+    return (
+        pool.name.startswith(_AUTOMATIC) and is_name_pool(pool) and pool.name == automatic_name(pool.network)
+    )
 
 
 def is_automatic_name(name: str) -> bool:

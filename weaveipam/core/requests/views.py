@@ -21,6 +21,8 @@ from weaveipam.core.state.node_blocks import block_size, blocks_of, pod_subnet, 
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.transfer.refill import refill_below
 
+_NO_COUNT = PoolCount("", Family.V4, 0, 0, 0, 0, 0)
+
 
 def pool_uses(
     local: LocalState, reachable: Collection[Peer], names: Iterable[str] | None = None
@@ -51,7 +53,7 @@ def pool_counts(
         if not (pool_space.owned or all_pools) or is_automatic(local.pools[pool_slice.pool]):
             continue
         key = pool_slice.pool, pool_slice.ring.family
-        before = counts.get(key, PoolCount(*key, 0, 0, 0, 0, 0))
+        before = counts.get(key, _NO_COUNT)
         counts[key] = PoolCount(
             *key,
             size=before.size + pool_space.size,

@@ -323,7 +323,14 @@ class _Handlers:
         return as_json(runs)
 
     async def pools(self, _request: web.Request, query: Fields) -> web.Response:
-        return await reply(await self.ask(GetPools(query["name"] and (query["name"],))))
+        name, prefix, limit = query["name"], query["prefix"], query["limit"]
+        if name:
+            listing = GetPools((name,) if name.startswith(prefix or "") else ())
+        elif prefix or limit:
+            listing = GetPools((), starting_with=(prefix or "", limit or sys.maxsize))
+        else:
+            listing = GetPools()
+        return await reply(await self.ask(listing))
 
     async def allocations(self, request: web.Request, query: Fields) -> web.StreamResponse:
         """Streams this daemon's allocations to the client while it fetches them page by page."""

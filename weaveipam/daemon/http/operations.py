@@ -271,7 +271,16 @@ _CLUSTER = {
     ),
 }
 _POOLS = {
-    "list_pools": Operation("GET /v1/pools", list[responses.Pool], "List the pools.", _ONE_POOL),
+    "list_pools": Operation(
+        "GET /v1/pools",
+        list[responses.Pool],
+        "List the pools, sorted by name.",
+        {
+            **_ONE_POOL,
+            "prefix": text("Return only pools whose name starts with this text."),
+            "limit": parameters.LIMIT,
+        },
+    ),
     "create_pool": Operation(
         "POST /v1/pools",
         responses.PoolChanged,

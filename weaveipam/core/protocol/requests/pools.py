@@ -30,6 +30,10 @@ class GetPools:
     """The page to return when all pools are listed."""
     containing: tuple[Family, int] | None = None
     """Adds the pools that contain this address, in any network, to those in `only`."""
+    starting_with: tuple[str, int] | None = None
+    """A prefix and a limit. Adds the first pools whose names have that prefix to those in `only`."""
+    with_managed: bool = False
+    """Whether to add the pools for Services, machines and sticky names to those in `only`."""
 
 
 @dataclass(frozen=True, slots=True)

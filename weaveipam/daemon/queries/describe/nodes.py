@@ -9,7 +9,6 @@ from weaveipam.client import responses
 from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.client.silent_members import short_time
 from weaveipam.core.protocol.findings import POOL_FULL
-from weaveipam.core.protocol.name_pools import is_name_pool
 from weaveipam.core.protocol.requests.allocation import GetAllocations
 from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
@@ -44,7 +43,8 @@ async def describe_node(report: Report, member: MemberView) -> None:
     else:
         await _add_allocations(report, member, own)
     report.say("Quorum", await _quorum(report, member))
-    report.findings += findings_of_node(name, (await report.check_cluster()).problems)
+    # The findings about a pool belong to that pool's description, so no member needs to check its pools.
+    report.findings += findings_of_node(name, (await report.check_cluster(only_pools=())).problems)
 
 
 def findings_of_node(name: str, problems: Iterable[ClusterProblem]) -> list[ClusterProblem]:
@@ -84,10 +84,10 @@ async def _add_allocations(report: Report, member: MemberView, own: MemberReport
         report.note_omission()
     else:
         _count_users(report, rows)
-    listed = await expect_response(report.ask, GetPools(tuple({it.pool for it in own.counts})), PoolList)
-    pools = (use.pool for use in listed.pools)
-    local = {it.name for it in pools if not (it.holds_services or it.holds_machines or is_name_pool(it))}
-    free = [f"{short_count(it.free)} IPv{it.family:d} in {it.pool}" for it in own.counts if it.pool in local]
+    listed = await expect_response(report.ask, GetPools((), with_managed=True), PoolList)
+    managed = {use.pool.name for use in listed.pools}
+    counts = (it for it in own.counts if it.pool not in managed)
+    free = [f"{short_count(it.free)} IPv{it.family:d} in {it.pool}" for it in counts]
     report.say("Free", report.join(free))
 
 

@@ -7,10 +7,22 @@
 # Any Debian 13 image works, including a copy in your own registry.
 ARG BASE=debian:trixie-slim
 
+# Debian's packages come from its archive as it was at this time, so that a commit always yields the same
+# files. To use the mirror of the base image and its current packages instead, pass --build-arg SNAPSHOT=
+FROM $BASE AS base
+ARG SNAPSHOT=20261030T120000Z
+RUN if [ -n "$SNAPSHOT" ]; then \
+      sed --in-place --regexp-extended \
+        "s#^URIs: .*/(debian|debian-security)/?\$#URIs: http://snapshot.debian.org/archive/\1/$SNAPSHOT#" \
+        /etc/apt/sources.list.d/debian.sources \
+      && printf 'Acquire::Check-Valid-Until "false";\nAcquire::Retries "5";\n' \
+        > /etc/apt/apt.conf.d/snapshot; \
+    fi
+
 # The standard CNI plugins, for nodes that lack them. They are built from Debian's sources and linked
 # statically, because Debian's binaries need a recent C library on the node. The sources and the compiler come
 # from Debian 14, because the `portmap` of Debian 13 cannot use nftables on a host without iptables.
-FROM $BASE AS plugins
+FROM base AS plugins
 RUN sed --in-place --expression='s/^Types: deb$/Types: deb deb-src/' \
       --expression='s/^Suites: trixie\( .*\)\?$/Suites: forky/' /etc/apt/sources.list.d/debian.sources \
  && apt-get update \
@@ -27,7 +39,7 @@ RUN apt-get source --only-source --tar-only golang-github-containernetworking-pl
       ./plugins/main/ptp ./plugins/main/loopback ./plugins/meta/portmap \
  && cp --parents /usr/share/doc/golang-*/copyright /image
 
-FROM $BASE AS python
+FROM base AS python
 RUN apt-get update \
  && apt-get install --yes --no-install-recommends binutils ca-certificates python3-venv
 

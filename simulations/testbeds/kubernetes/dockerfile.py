@@ -1,9 +1,9 @@
 """
 Builds the image from `deploy/Dockerfile`, using a private dockerd and a base image from debootstrap.
 
-`make image` runs this module. It downloads packages from this machine's Debian and PyPI mirrors, and does not
-contact any image registry. The dockerd runs in its own network namespace and reaches the outside through
-slirp4netns, so the machine's bridges and firewall rules are not modified.
+`make image` runs this module. It downloads packages from this machine's Debian and PyPI mirrors, and contacts
+neither an image registry nor Debian's snapshot archive. The dockerd runs in its own network namespace and
+reaches the outside through slirp4netns, so the machine's bridges and firewall rules are not modified.
 """
 
 from __future__ import annotations
@@ -141,6 +141,7 @@ def build(say: Callable[[str], None]) -> None:
         docker.environ["DOCKER_BUILDKIT"] = os.environ.get("DOCKER_BUILDKIT", "1")
         arguments = [
             f"BASE={base}",
+            "SNAPSHOT=",
             *(f"{name}={value}" for name, value in debian.proxy_variables().items()),
         ]
         command = ["docker", "build", "--network=host", f"--file={DOCKERFILE}", f"--tag={NAME}", str(ROOT)]

@@ -40,11 +40,19 @@ def package(helm: str, image: Image, directory: Path, download_url: str = "", so
         shutil.copy(values, copy / "manifests" / "defaults.yaml")
         readme = copy / "README.md"
         readme.write_text(_resolve_links(_adapt_readme(readme.read_text(), image, download_url), source_url))
-        if source_url:
-            with (copy / "Chart.yaml").open("a") as metadata:
-                yaml.safe_dump({"home": f"{source_url.rstrip('/')}/README.md"}, metadata)
+        _add_metadata(copy / "Chart.yaml", image, source_url)
         command = [helm, "package", str(copy), "--destination", str(directory)]
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)  # noqa: S603 - run without a shell
+
+
+def _add_metadata(path: Path, image: Image, source_url: str) -> None:
+    """Names the image and the home page for Artifact Hub, which cannot render the chart without values."""
+    metadata = yaml.safe_load(path.read_text())
+    images = [{"name": CHART.name, "image": str(image)}]
+    metadata["annotations"]["artifacthub.io/images"] = yaml.safe_dump(images)
+    if source_url:
+        metadata["home"] = f"{source_url.rstrip('/')}/README.md"
+    path.write_text(yaml.safe_dump(metadata))
 
 
 def _adapt_readme(readme: str, image: Image, download_url: str) -> str:

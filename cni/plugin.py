@@ -455,7 +455,7 @@ class Plugin:
     ) -> PodInfo:
         """Looks up the pod of a call. Outside Kubernetes, only the name in `CNI_ARGS` is known."""
         labels = dict(environment.args.labels)
-        subject = Subject(labels.get("namespace", ""), labels.get("pod", ""))
+        subject = Subject(labels.get("namespace", ""), labels.get("pod", ""), is_container=True)
         if self._find is None or not subject.name:
             return PodInfo(subject)
         loop = asyncio.get_running_loop()

@@ -382,7 +382,7 @@ def _why_not_served(pool: Pool, request: Allocate, want: Want, node_labels: Labe
     is_inside = not subtract(
         union(want.within), [part.range for part in pool.ranges if part.family is want.family]
     )
-    is_manual = pool.manual or (not pool.pods and request.subject.name)
+    is_manual = pool.manual or (not pool.pods and (request.subject.name or request.subject.is_container))
     if is_manual and not (want.ranged and (pool.is_derived or is_inside)):
         return f"pool {pool.name} is manual"
     if selects:

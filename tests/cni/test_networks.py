@@ -238,6 +238,21 @@ async def test_a_configuration_can_list_a_pool_for_each_rack(node: Host) -> None
     assert result["ips"][0]["address"].startswith("10.2.0.")
 
 
+@pytest.mark.parametrize("args", ["", "IgnoreUnknown=1;K8S_POD_NAMESPACE=default;K8S_POD_NAME=p"])
+async def test_a_pool_that_is_not_for_pods_serves_containers_only_on_request(node: Host, args: str) -> None:
+    """That also applies to a container without a pod name, as Nomad and `cnitool` start it."""
+    await node.ask(
+        ChangePool("vms", None, parse_pool({"name": "vms", "ranges": "10.1.0.0/24", "pods": False}))
+    )
+
+    async def add(ipam: dict[str, Any]) -> Any:
+        call = node.make_call("ADD", node.conf("1.1.0", {"type": "weaveipam", **ipam}), "c", CNI_ARGS=args)
+        return json.loads((await Plugin(node.ask).handle(call)).stdout)
+
+    assert "vms is not for pods" in (await add({}))["msg"]
+    assert (await add({"pools": ["vms"]}))["ips"][0]["address"].startswith("10.1.0.")
+
+
 async def test_a_reboot_releases_an_imported_pod(node: Host, tmp_path: Path) -> None:
     """
     A reboot releases the addresses of an imported pod.

@@ -448,7 +448,7 @@ async def test_a_described_pod(allocator: Any, make_call: MakeCall) -> None:
 
     request = allocator.asked[-1]
     assert isinstance(request, Allocate)
-    assert Subject("shop", "web-0", (("a", "1"), ("b", "2"))) == request.subject
+    assert Subject("shop", "web-0", (("a", "1"), ("b", "2")), is_container=True) == request.subject
     assert request.sticky
 
 

@@ -565,7 +565,9 @@ def test_dormant_policies_take_effect_only_on_request(user: Administrator, tmp_p
 def test_a_second_pod_network_needs_a_choice(user: Administrator) -> None:
     """Beside Flannel, or without access to the cluster, a forgotten value installs nothing."""
     asks = "To keep that network, set podNetwork.enabled=false"
-    assert asks in user.run(f"helm template {CHART} --set networkPolicy.enabled=false", fails=True)
+    preview = user.run(f"helm template {CHART} --set networkPolicy.enabled=false", fails=True)
+    assert asks in preview
+    assert "use --dry-run=server" in preview
     user.imitate("kube-flannel-ds")
     assert asks in user.run(f"{INSTALL} --set services.enabled=true", fails=True)
 

@@ -91,6 +91,7 @@ def test_who_lacks_the_key_is_not_let_in(start: Start, line: str) -> None:
     mine = f"key {OLD.id}" if line else "no key"
     said = f"it cannot decrypt this daemon's packets: it uses key {NEW.id}, this daemon {mine}"
     assert said in status["why_not_ready"]
+    assert "weaveipam keyring reload" in status["why_not_ready"]
     assert said in third.log.read_text()
     assert counted(members[0], "unknown-key" if line else "unsealed-packet")
     assert 0 == sum(counted(daemon, "forged-packet", "bad-packet") for daemon in members)

@@ -45,6 +45,8 @@ class Kind(Enum):
     """A kind of client."""
 
     POD = auto()
+    CONTAINER = auto()
+    """A CNI container without a pod name. It is like `OTHER`, except that `pods = false` applies to it."""
     SERVICE = auto()
     MACHINE = auto()
     """A claim of Cluster API or Metal3. It is served despite a denial, but gets a warning."""
@@ -110,7 +112,7 @@ def why_denied(pool: Pool, client: Client, specified: Specified) -> Denial | Non
     is_opt_in = pool.manual if client.kind is Kind.SERVICE else pool.is_opt_in
     if is_opt_in and specified is Specified.NOTHING:
         return Denial("serves only requests that specify it")
-    if client.kind is Kind.POD and not pool.pods and specified is Specified.NOTHING:
+    if client.kind in {Kind.POD, Kind.CONTAINER} and not pool.pods and specified is Specified.NOTHING:
         return Denial("is not for pods, unless they specify it")
     return _why_unselected(pool, client)
 
@@ -179,13 +181,13 @@ class VerdictKeys:
 
     def key_of(self, subject: Subject, node_labels: Mapping[str, str] | None) -> Hashable:
         """Returns the key for the arguments of `request_client`. It omits what no rule reads."""
-        is_pod = bool(subject.name)
+        kind = _kind_of(subject)
         node = None if node_labels is None else frozenset(node_labels.items())
-        keys = self._read_for_pods if is_pod else self._read_for_others
+        keys = self._read_for_pods if kind is Kind.POD else self._read_for_others
         if not keys:
-            return is_pod, node
+            return kind, node
         return (
-            is_pod,
+            kind,
             node,
             _only(keys, subject.labels),
             _only(keys, subject.namespace_labels),
@@ -210,11 +212,17 @@ def request_client(subject: Subject, node_labels: Mapping[str, str]) -> Client:
         own.setdefault(POD_NAME_LABEL, subject.name)
     namespace_labels = None if subject.namespace_labels is None else dict(subject.namespace_labels)
     return Client(
-        Kind.POD if subject.name else Kind.OTHER,
+        _kind_of(subject),
         labels_of_namespace(subject.namespace, namespace_labels),
         Labels(own, complete=subject.labels is not None),
         Labels(node_labels),
     )
+
+
+def _kind_of(subject: Subject) -> Kind:
+    if subject.name:
+        return Kind.POD
+    return Kind.CONTAINER if subject.is_container else Kind.OTHER
 
 
 def labels_of_namespace(name: str, labels: Mapping[str, str] | None) -> Labels:
@@ -225,7 +233,7 @@ def labels_of_namespace(name: str, labels: Mapping[str, str] | None) -> Labels:
 
 def _why_restricted(pool: Pool, client: Client) -> Denial | None:
     """Returns why a client may not use a pool that it has specified."""
-    if client.kind is Kind.OTHER:
+    if client.kind in {Kind.OTHER, Kind.CONTAINER}:
         return None
     if not pool.restricted:
         if client.kind is Kind.MACHINE or not pool.namespace_selector:

@@ -182,6 +182,7 @@ def describe_decision(decided: DecisionsApplied) -> list[str]:
     closed = "The removal of {} is decided. It completes when the other members have responded."
     templates = (
         (decided.absent_members, absent),
+        (decided.returned_members, "{} is back, and no longer marked as absent."),
         (decided.pending_removals, closed),
         (decided.removed_members, "{} was removed from the cluster."),
         (decided.created_pools, "Pool {} was created."),

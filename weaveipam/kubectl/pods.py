@@ -71,7 +71,11 @@ def running_pods(invocation: Invocation) -> list[Pod]:
         command.append(f"--field-selector=spec.nodeName={invocation.node}")
     result = capture([*command, f"--output=jsonpath={_POD_TEMPLATE}"])
     if result.returncode != 0:
-        raise PluginError("kubectl cannot list the daemon pods", EXIT_UNREACHABLE)
+        raise PluginError(
+            "kubectl cannot list the daemon pods. If the API server is down, run this on a node instead:\n"
+            "  crictl exec $(crictl ps --quiet --name '^weaveipam$') weaveipam status",
+            EXIT_UNREACHABLE,
+        )
     rows = [line.split(",") for line in result.stdout.decode().splitlines()]
     return sorted(
         Pod(node, name, ready == "True" and not deleted)

@@ -204,6 +204,7 @@ def _random_subject(rng: Random) -> Subject:
         name=app,
         labels=(("app", app),) if app else (),
         namespace_labels=(("team", team),) if team else (),
+        is_container=bool(team),
     )
 
 

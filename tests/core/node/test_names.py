@@ -111,7 +111,7 @@ def test_a_name_has_one_user(three: Cluster, node: str) -> None:
     assert isinstance(refusal, Refusal)
     assert Reason.IN_USE is refusal.reason
     assert "name db-0 is in use" in refusal.detail
-    assert node == "a" or "Wait until its holder has released it" in refusal.detail
+    assert node == "a" or "wait until the name's holder has released it" in refusal.detail
 
 
 @pytest.mark.slow

@@ -8,10 +8,12 @@ from ring.address import Family
 from support.cluster import Cluster, pool
 from weaveipam.core.protocol.decisions import ClusterConfig
 from weaveipam.core.protocol.messages.voting import Decided
+from weaveipam.core.protocol.notifications import DecisionsApplied
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.requests.conflicts import GetCheck
 from weaveipam.core.protocol.requests.membership import RemovePeers
 from weaveipam.core.protocol.values import RingId
+from weaveipam.daemon.events import describe_decision
 
 pytestmark = pytest.mark.slow
 
@@ -181,3 +183,15 @@ def test_a_new_node_takes_a_small_share_of_a_large_pool() -> None:
     join(it, "x")
 
     assert owned(it, "x") == 2**16 // 32
+
+
+@pytest.mark.parametrize("name", ["a", "p"])
+def test_the_last_event_says_that_a_member_is_back(name: str) -> None:
+    """A member that returns learns of its mark only then, so that must not remain its newest event."""
+    it = parked(is_running=True)
+    it.cut = set()
+    it.run(MARKED_S)
+
+    decided = [item for who, item in it.notifications if who == name and isinstance(item, DecisionsApplied)]
+    events = [text for item in decided for text in describe_decision(item)]
+    assert events[-1] == "p is back, and no longer marked as absent."

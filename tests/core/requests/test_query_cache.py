@@ -82,6 +82,7 @@ SUBJECT_VALUES: dict[str, Callable[[Random], Any]] = {
     "name": random_name,
     "labels": lambda rng: rng.choice((None, random_labels(rng))),
     "namespace_labels": lambda rng: rng.choice((None, random_labels(rng))),
+    "is_container": lambda rng: rng.random() < 0.5,
 }
 WANTS = (
     (),

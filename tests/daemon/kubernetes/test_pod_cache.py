@@ -31,7 +31,7 @@ pytestmark = pytest.mark.slow
 ACCOUNTS = Kind("serviceaccounts")
 SHORT_S = 0.2
 """How long the directory waits where no answer can come."""
-TIMEOUT = f"no response within {SHORT_S} s"
+TIMEOUT = f"no response within {SHORT_S} s, so the API server or this node's kube-proxy may be down"
 
 
 def pod(name: str, node: str = "node-1", **about: Any) -> Object:

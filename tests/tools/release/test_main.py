@@ -175,6 +175,16 @@ def test_the_chart_has_no_relative_link(helm: str, url: str, expected: str, tmp_
     assert not re.findall(r"\]\((?!#|https://).*", readme)
 
 
+def test_the_chart_names_its_image_for_artifact_hub(helm: str, tmp_path: Path) -> None:
+    """Artifact Hub cannot render the chart with its defaults, so an annotation lists the image."""
+    chart.package(helm, Image.parse(f"{IMAGE}:1.10"), tmp_path)
+    annotations = yaml.safe_load(run(helm, "show", "chart", *tmp_path.iterdir()))["annotations"]
+
+    assert yaml.safe_load(annotations["artifacthub.io/images"]) == [
+        {"name": "weaveipam", "image": f"{IMAGE}:1.10"}
+    ]
+
+
 def test_the_wheel_of_the_source_archive_is_complete(dist: Path) -> None:
     """The wheel that is built from the source archive has the version, all modules, and the CNI plugin."""
     (wheel,) = dist.glob("*.whl")

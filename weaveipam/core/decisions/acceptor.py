@@ -667,6 +667,7 @@ def _report_decision(before: ClusterConfig, after: ClusterConfig, removed: Seque
     was_absent, absent = before.absent_since.keys(), after.absent_since.keys()
     notification = DecisionsApplied(
         absent_members=tuple(peer.name for peer in sorted(absent - was_absent)),
+        returned_members=tuple(peer.name for peer in sorted(was_absent - {*absent, *after.closed, *removed})),
         pending_removals=tuple(peer.name for peer in sorted(set(after.closed).difference(before.closed))),
         removed_members=tuple(peer.name for peer in removed),
         created_pools=tuple(name for name, old, _ in pools if old is None),
@@ -677,6 +678,7 @@ def _report_decision(before: ClusterConfig, after: ClusterConfig, removed: Seque
     )
     logged = {
         "absent": notification.absent_members,
+        "returned": notification.returned_members,
         "closed": notification.pending_removals,
         "created": notification.created_pools,
         "changed": notification.changed_pools,

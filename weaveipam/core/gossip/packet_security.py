@@ -113,6 +113,7 @@ class PacketSecurity(Seal):
         before = self.ring.used
         self.use(ring)
         if ring.used != before:
+            self.last_notice = ""
             self._other_key_ids = dict.fromkeys(members, before.id) | self._other_key_ids
             self._other_key_ids = {
                 name: key_id for name, key_id in self._other_key_ids.items() if key_id != ring.used.id

@@ -522,9 +522,10 @@ class Queries:
     def _state(self, now: float) -> tuple[str, str]:
         """Returns the daemon's state as shown in its status, and the reason if it is not ready."""
         if not self._cluster_id:
-            rejections = f"; {self._security.last_notice}" if self._security.last_notice else ""
-            forming = self._formation.may_form
-            return ("forming" if forming else "joining"), self._formation.why() + rejections
+            why = self._formation.why()
+            if notice := self._security.last_notice:
+                why += f"; {notice}. If there is a key file, fix it and run `weaveipam keyring reload`"
+            return ("forming" if self._formation.may_form else "joining"), why
         if self._manager.leaver.leaving:
             departure = self._leave_progress(now)
             return departure.state, departure.why

@@ -26,6 +26,8 @@ class DecisionsApplied:
 
     absent_members: tuple[str, ...] = ()
     """The members that have been marked as unreachable. They remain members."""
+    returned_members: tuple[str, ...] = ()
+    """The members whose mark has been cleared, because they are reachable again."""
     pending_removals: tuple[str, ...] = ()
     """The members whose removal has been decided, but whose addresses are not reclaimed yet."""
     removed_members: tuple[str, ...] = ()

@@ -34,8 +34,8 @@ from weaveipam.core.transfer.space_query import Search
 from weaveipam.core.transfer.waiting_clients import WaitingClient
 
 _NAME_ADVICE = (
-    "Wait until its holder has released it. If it has no holder, run `weaveipam check --all`, because another"
-    " key may have its address"
+    "Run `weaveipam check --all`. If that reports another key with the name's address, release one of the "
+    "two, because waiting does not help. Otherwise wait until the name's holder has released it"
 )
 
 

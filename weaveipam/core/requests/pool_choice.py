@@ -53,7 +53,7 @@ def candidates(
     if isinstance(chosen, Refusal) or node_labels is None:
         return chosen
     client = request_client(request.subject, node_labels)
-    if client.kind is Kind.OTHER:  # a fast path, because such a client may specify any pool
+    if client.kind is not Kind.POD:  # a fast path, because other clients may specify any pool
         return chosen
     return _without_denied(chosen, want, pools, client)
 

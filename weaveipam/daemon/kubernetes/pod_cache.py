@@ -56,6 +56,8 @@ one.
 """
 STORE_S = 1.0
 """Minimum seconds between two writes of the copy on disk."""
+UNREACHABLE_CAUSES = "so the API server or this node's kube-proxy may be down"
+"""The end of the error for a lookup that timed out. A pod's events have no other hint."""
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 """The annotation in which `kubectl apply` stores a copy of the object. It can be large, so it is dropped."""
 
@@ -294,7 +296,7 @@ class PodCache:
                 except ForbiddenError as denial:
                     error = str(denial)
         except TimeoutError:
-            return pod, error or f"no response within {self.wait_s:g} s"
+            return pod, error or f"no response within {self.wait_s:g} s, {UNREACHABLE_CAUSES}"
         finally:
             self._namespaces_in_use.remove(namespace)
         if not error and self._requested_at(namespace) < since:

@@ -216,4 +216,7 @@ the tag with which the chart was packaged is always right.
 {{- if and $values.enabled $network.enabled (not $values.networkPolicy.enabled) (not $values.cleanNodes) }}
   {{- include "weaveipam.checkBundledEnforcer" . }}
 {{- end }}
-{{- with $values.undecided }}{{ fail (join ".\nAlso, " .) }}{{ end }}
+{{- with $values.undecided }}
+  {{- $preview := ".\nTo let Helm read the cluster in a preview, use --dry-run=server" }}
+  {{- fail (print (join ".\nAlso, " .) (include "weaveipam.canRead" $ | empty | ternary $preview "")) }}
+{{- end }}

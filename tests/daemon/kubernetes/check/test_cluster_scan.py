@@ -41,6 +41,7 @@ from weaveipam.daemon.kubernetes.check.cluster_scan import UNCHECKED, Members, s
 from weaveipam.daemon.kubernetes.check.controller import NAME, ControllerState, leads_elsewhere
 from weaveipam.daemon.kubernetes.check.nodes import INSPECTED_MAX, NO_POD_S, get_node, read_restarting
 from weaveipam.daemon.kubernetes.check.pods import REPLACEMENT_S
+from weaveipam.daemon.kubernetes.pod_cache import UNREACHABLE_CAUSES
 from weaveipam.daemon.kubernetes.services.outages import AnnouncementState, OutageTimer
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.kube.access import from_kubeconfig
@@ -737,6 +738,7 @@ async def test_a_migration_counts_the_remaining_nodes_and_pods(site: Site) -> No
         (f"{MULTUS}GetCNIConfig: err in getCNIConfigFromSpec", "Correct spec.config"),
         ("pod request rejected: annotation weaveipam.io/pools of pod a/b is x", "Correct that annotation."),
         ("pod request rejected: range 10.22.5.0/30 is full (2 of 2 in use)", "Widen the range"),
+        (f"weaveipam: no response within 2 s, {UNREACHABLE_CAUSES}", "Start kube-proxy on a."),
     ],
 )
 def test_a_rejected_pod_gets_the_remedy_for_its_error(message: str, advice: str) -> None:

@@ -104,6 +104,8 @@ class Subject:
     """All labels of the pod, sorted by name, or None if they are unknown."""
     namespace_labels: tuple[tuple[str, str], ...] | None = None
     """All labels of the namespace, sorted by name, or None if they are unknown."""
+    is_container: bool = False
+    """Whether a container runtime asks through CNI. Outside Kubernetes, it may send no name."""
 
 
 NOBODY = Subject()

@@ -25,6 +25,7 @@ from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.kubernetes.check.nodes import Host, NodeState, read_nodes
 from weaveipam.daemon.kubernetes.check.object_helpers import age_s, is_pod_network, seconds_since
 from weaveipam.daemon.kubernetes.check.pods import Phase
+from weaveipam.daemon.kubernetes.pod_cache import UNREACHABLE_CAUSES
 from weaveipam.daemon.kubernetes.pods import MIRROR_ANNOTATION
 from weaveipam.kube.client import ANY_VERSION, EVENTS, PODS, Client, Object
 from weaveipam.kube.discovery import DAEMON_SET
@@ -263,6 +264,11 @@ def _advise(message: str, node: str, namespace: str) -> str:
             "Check that the Helm values podNetwork.cniBinDir and podNetwork.cniConfDir are the container "
             f"runtime's directories. To reinstall the files, run `kubectl -n {namespace} rollout restart "
             f"daemonset/{DAEMON_SET}`."
+        )
+    if UNREACHABLE_CAUSES in message:
+        return (
+            f"Start kube-proxy on {node}. If it runs, check that the node reaches the API server. "
+            "The Helm value k8sServiceHost makes the daemons independent of kube-proxy."
         )
     return f"Correct that error. To check the node, run `weaveipam check` on {node}."
 

@@ -63,14 +63,13 @@ DEAD: Any = [
 ]
 
 
-@pytest.mark.parametrize("more", [{"findings": []}, {}], ids=["this release", "0.2.0"])
-def test_silent_members_are_one_problem(more: Any) -> None:
+def test_silent_members_are_one_problem() -> None:
     """Unresponsive members form one problem, with the advice printed once, however reports are worded."""
     members: Any = [
         {**member("a"), "problems": [AWAY]},
         {**member("b"), "problems": [{**AWAY, "detail": "taint"}]},
     ]
-    (problem,) = combine({"members": members, "unanswered": DEAD} | more, "a")
+    (problem,) = combine({"members": members, "unanswered": DEAD, "findings": []}, "a")
 
     assert ("no-answer", ["c", "d"]) == (problem.kind, [*problem.nodes])
     assert 1 == problem.detail.lower().count("start c, d again")

@@ -16,7 +16,7 @@ import pytest
 from simulations.testbeds.hosts import forks, namespaces
 from simulations.testbeds.hosts.namespaces import Lab
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
-from support.releases import RELEASE_0_12, AnyRelease, check_out
+from support.releases import PREVIOUS, RELEASE_0_12, AnyRelease, check_out
 from weaveipam.daemon.keyring import KeyringFile
 
 pytestmark = [
@@ -131,7 +131,11 @@ def test_an_upgraded_cluster_without_a_key_runs_on_and_can_get_one(daemons: Daem
     for daemon in daemons:
         daemon.run(released)
     wait_together(daemons)
-    for daemon in (*daemons, daemons[0]):
+    assert all(daemon.terminate() == 0 for daemon in daemons)
+    daemons[0].run(None)
+    daemons[1].run(check_out(PREVIOUS, tmp_path / "previous"))
+    wait_together(daemons)
+    for daemon in reversed(daemons):
         daemon.run(None)
         wait_together(daemons)
 

@@ -17,7 +17,7 @@ from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.kubernetes.programs import program
 from support.chart import ROOT, needs_helm
 from support.kubernetes_page import Shell, sections
-from support.releases import PREVIOUS, RELEASE_0_11, RELEASE_0_12, RELEASE_0_13, check_out
+from support.releases import PREVIOUS, RELEASE_0_12, RELEASE_0_13, check_out
 from weaveipam import __version__
 from weaveipam.config.cluster_facts import ENFORCE_BINDING, KUBE_ROUTER
 
@@ -93,6 +93,12 @@ class Administrator(Shell):
         metadata = {"name": "k3s", "annotations": {"k3s.io/node-args": json.dumps(["server", *flags])}}
         node = json.dumps({"apiVersion": "v1", "kind": "Node", "metadata": metadata})
         self.run(f"kubectl apply -f - <<< '{node}'")
+
+    def schedule_daemon(self) -> None:
+        """Reports a running pod in the DaemonSet's status."""
+        counts = dict.fromkeys(("currentNumberScheduled", "desiredNumberScheduled", "numberReady"), 1)
+        status = json.dumps({"status": counts | {"numberMisscheduled": 0}})
+        self.run(f"kubectl -n kube-system patch daemonset weaveipam --subresource=status -p '{status}'")
 
     def write(self, patches: dict[str, dict[str, Any]]) -> None:
         """Changes objects under the name of weaveipam's processes."""
@@ -196,6 +202,7 @@ def test_the_previous_release_is_adopted(user: Administrator) -> None:
     """
     check_out(PREVIOUS, user.checkout / "previous", "deploy")
     user.run("sed -i s/10.32.0.0/10.64.0.0/ previous/deploy/presets/own/config.toml")
+    user.run("sed -i '/- ...network-policy/d' previous/deploy/presets/own/kustomization.yaml")
     user.run("kubectl apply -k previous/deploy/presets/own")
     user.create(POOLS, OBJECTS)
     written = {name: patch for name, patch in WRITTEN.items() if "secret" not in name}
@@ -286,13 +293,15 @@ def test_an_upgrade_with_the_settings_for_flux_removes_values(user: Administrato
 
 
 def test_an_upgrade_can_be_undone(user: Administrator) -> None:
-    """The workloads accept the labels of this chart and then the previous ones again, and the data stays."""
+    """The workloads accept this chart and then the previous one again, and the data stays."""
     check_out(PREVIOUS, user.checkout / "previous", "deploy")
     user.run(f"cd previous; {INSTALL}")
+    user.schedule_daemon()
     user.write(WRITTEN)
     before = user.contents(*WRITTEN, *WORKLOADS)
 
-    user.follow("Upgrade", values=NO_ENFORCER)
+    change_the_chart(user)
+    user.follow("Upgrade")
     assert before != user.contents(*WRITTEN, *WORKLOADS)
     user.run(f"cd previous; {UPGRADE}")
 
@@ -300,19 +309,17 @@ def test_an_upgrade_can_be_undone(user: Administrator) -> None:
 
 
 @pytest.mark.parametrize("install", [INSTALL, "kubectl apply -k deploy/presets/own"], ids=["helm", "kubectl"])
-def test_running_daemons_of_0_11_block_the_upgrade(user: Administrator, install: str) -> None:
+def test_running_daemons_of_0_12_block_the_upgrade(user: Administrator, install: str) -> None:
     """The error's command stops them, and the upgrade then works."""
-    check_out(RELEASE_0_11, user.checkout / "previous", "deploy")
+    check_out(RELEASE_0_12, user.checkout / "previous", "deploy")
     user.run(f"cd previous; {install}")
-    counts = dict.fromkeys(("currentNumberScheduled", "desiredNumberScheduled", "numberReady"), 1)
-    status = json.dumps({"status": counts | {"numberMisscheduled": 0}})
-    user.run(f"kubectl -n kube-system patch daemonset weaveipam --subresource=status -p '{status}'")
+    user.schedule_daemon()
     upgrade = f"helm upgrade --install weaveipam {CHART} -n kube-system --take-ownership {NO_ENFORCER}"
     upgrade += " --dry-run=server"
 
     error = user.run(upgrade, fails=True)
 
-    assert "the daemons run 0.11.0" in error
+    assert "the daemons run 0.12.0" in error
     user.run(error.partition("stop all daemons with: ")[2].splitlines()[0])
     assert "the daemons run" not in user.run(f"{upgrade} 2>&1 || true")
 
@@ -404,7 +411,7 @@ def test_what_others_own_is_left_alone(user: Administrator) -> None:
     """The chart leaves alone other programs' CRDs, another release, and the user's own network."""
     user.run("sed '/app.kubernetes.io.name/d' deploy/claims/metal3.yaml > theirs.yaml")
     user.run("kubectl create -f theirs.yaml --selector clusterctl.cluster.x-k8s.io")
-    check_out(PREVIOUS, user.checkout / "previous", "deploy")
+    check_out(RELEASE_0_12, user.checkout / "previous", "deploy")
     user.run("kubectl apply -f previous/deploy/daemonset.yaml")
     theirs = "crd/ippools.ipam.metal3.io"
     user.run(f"kubectl wait --for=condition=Established {theirs}")

@@ -424,6 +424,7 @@ def test_a_name_that_0_2_has_received_is_whole_after_the_upgrade(
         RELEASE_0_9,
         RELEASE_0_10,
         RELEASE_0_11,
+        RELEASE_0_12,
         PREVIOUS,
     ],
 )
@@ -494,7 +495,7 @@ def test_plain_allocations_of_0_12_become_durable(
     assert not a.durable_keys()
     relay.cut("a")
 
-    run({a: None})
+    upgrade_together(hosts)
 
     assert a.durable_keys() == {"vm", "vip", "db"}
     assert {key: a.allocate(key, **more) for key, more in requests.items()} == had
@@ -506,10 +507,8 @@ def test_plain_allocations_of_0_12_become_durable(
     assert b.held() | c.held() == {"vm": had["vm"], "vip": had["vip"], "name/db": had["db"]}
 
 
-def test_a_key_that_declined_durability_stays_so_through_a_downgrade(
-    make_hosts: MakeHosts, sources_of: SourcesOf
-) -> None:
-    """No restart makes a key with `durable: false` durable, but each upgrade finds the keys of 0.12.0."""
+def test_a_key_that_declined_durability_stays_so(make_hosts: MakeHosts, previous: Path) -> None:
+    """Neither a restart nor a downgrade mistakes a key with `durable: false` for a plain key of 0.12.0."""
     a, _, _ = make_hosts("a")
     run({a: None})
     a.allocate("vm")
@@ -518,28 +517,26 @@ def test_a_key_that_declined_durability_stays_so_through_a_downgrade(
     a.allocate("scratch-db", durable=False, sticky=True)
     had = a.held()
     a.kill()
-    run({a: None})
-    assert a.durable_keys() == {"vm"}
 
-    run({a: sources_of(RELEASE_0_12)})
-    assert (a.held(), a.durable_keys()) == (had, {"vm"})
-    a.allocate("later")
-    run({a: None})
-
-    assert a.durable_keys() == {"vm", "later"}
+    for sources in (None, previous, None):
+        run({a: sources})
+        assert (a.held(), a.durable_keys()) == (had, {"vm"})
 
 
-def test_clients_get_durable_allocations_from_0_12(make_hosts: MakeHosts, sources_of: SourcesOf) -> None:
+def test_clients_get_durable_allocations_from_the_previous_release(
+    make_hosts: MakeHosts, previous: Path
+) -> None:
     """The CLI and the Python client have the same defaults with a daemon that has not been upgraded."""
     a, _, _ = make_hosts("a")
-    run({a: sources_of(RELEASE_0_12)})
+    run({a: previous})
     with Client(str(a.socket)) as client:
         client.allocate("python")
         client.allocate("python-job", ttl=60)
-    for arguments in (["cli"], ["cli-job", "--ttl", "1m"]):
+        client.allocate("python-scratch", durable=False)
+    for arguments in (["cli"], ["cli-job", "--ttl", "1m"], ["cli-scratch", "--no-durable"]):
         assert forks.run("--socket", str(a.socket), "allocate", "--key", *arguments).returncode == 0
 
-    assert (len(a.held()), a.durable_keys()) == (4, {"python", "cli"})
+    assert (len(a.held()), a.durable_keys()) == (6, {"python", "cli"})
 
 
 def test_durable_allocations_survive_a_rolling_upgrade(make_hosts: MakeHosts, previous: Path) -> None:

@@ -18,7 +18,7 @@ from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.routed_cluster import Pod, RoutedCluster, RoutesProcess
 from simulations.testbeds.waiting import wait_until
 from support.patience import PATIENCE_S
-from support.releases import RELEASE_0_12, check_out
+from support.releases import PREVIOUS, check_out
 from weaveipam.routing.pods.tunnel_peers import mac_of
 
 pytestmark = [
@@ -140,9 +140,9 @@ def test_members_that_send_from_other_addresses_prove_them(program: Path, tmp_pa
         assert [] == pinger.lost
 
 
-def test_an_upgrade_drops_only_once_every_member_passes(program: Path, tmp_path: Path) -> None:
-    """The tunnel stays open while a member cannot prove its address, and a rollback removes the filter."""
-    released = check_out(RELEASE_0_12, tmp_path / "released")
+def test_the_filter_survives_an_upgrade_and_a_rollback(program: Path, tmp_path: Path) -> None:
+    """Each release takes over the other's filter, so a member loses no packet and a stranger stays out."""
+    released = check_out(PREVIOUS, tmp_path / "released")
     with RoutedCluster(tmp_path, program, HOSTS, ["10.32.0.0/24"]) as cluster:
         send_from_second_address(cluster, "b")
         cluster.cluster.start()
@@ -150,16 +150,9 @@ def test_an_upgrade_drops_only_once_every_member_passes(program: Path, tmp_path:
             replace_routes(cluster, name, released)
         near, far = start_pods(cluster)
         stranger = add_stranger(cluster, near)
-        run(cluster.namespace("b"), "iptables -I OUTPUT -p icmp ! --icmp-type echo-reply -j DROP")
 
         with Pinger(near.attachment.netns, far.addresses[0]) as pinger:
-            replace_routes(cluster, "a")
-            wait_until(lambda: findings(cluster, "a"))
-            assert "so the tunnel still accepts all hosts" in findings(cluster, "a")[0]
-            assert gets_in(stranger, near)
-
-            run(cluster.namespace("b"), "iptables -D OUTPUT 1")
-            wait_until(lambda: not gets_in(stranger, near))
-            replace_routes(cluster, "a", released)
-            wait_until(lambda: gets_in(stranger, near))
+            for sources in (None, released):
+                replace_routes(cluster, "a", sources)
+                assert not any(gets_in(stranger, near) for _ in range(10))
         assert [] == pinger.lost

@@ -76,11 +76,11 @@ def test_damaged_annotation(text: str) -> None:
     assert [] == announced_by(service(text))
 
 
-def test_layer2_is_stored_as_local() -> None:
-    """Each address keeps its own mode, and its first entry, which 0.6.0 uses, says `local` for `layer2`."""
+def test_the_double_entry_of_0_13_is_read_as_layer2() -> None:
+    """Each address keeps its own mode, in this release's form and in that of 0.13.0."""
     others = [Announced("fd00::5", "local"), Announced("fd00::6", "remote")]
     entries = [OWN._replace(mode="layer2"), *others]
-    text = text_of(entries)
+    double = [*(it._asdict() for it in (OWN, *others)), {"address": OWN.address, "mode": "layer2"}]
 
-    assert entries == recorded(service("", {RECORD: text}))
-    assert [OWN, *others] == [Announced(**entry) for entry in json.loads(text)][:3]
+    for text in (text_of(entries), json.dumps(double)):
+        assert entries == recorded(service("", {RECORD: text}))

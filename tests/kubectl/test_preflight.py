@@ -448,27 +448,31 @@ def test_a_feature_is_added_to_a_release(user: Operator) -> None:
     assert before | {"services": {"enabled": True}} == json.loads(user.run(read_values))
 
 
+def test_running_daemons_of_0_12_block_the_upgrade(user: Operator) -> None:
+    """There is no command until those daemons are upgraded."""
+    user.create(node(), daemon_set("weaveipam", "registry:5000/weaveipam:0.12.0@sha256:00"))
+    counts = dict.fromkeys(("currentNumberScheduled", "desiredNumberScheduled", "numberReady"), 1)
+    status = json.dumps({"status": counts | {"numberMisscheduled": 0}})
+    user.run(f"kubectl -n kube-system patch daemonset weaveipam --subresource=status -p '{status}'")
+
+    command, report = user.preflight("pod-network", 4)
+    assert not command
+    assert "The daemons run 0.12.0" in report
+
+    user.run("kubectl -n kube-system label daemonset weaveipam app.kubernetes.io/version=0.13.0")
+    assert "helm" in user.preflight("pod-network")[0]
+
+
 @needs_helm
 @pytest.mark.slow
-def test_an_upgrade_keeps_the_effect_of_policies_and_names_unselected_holders(user: Operator) -> None:
-    """A pod network without an enforcer gets none, and a Service in another team's pool is listed."""
+def test_an_upgrade_keeps_the_effect_of_policies(user: Operator) -> None:
+    """A pod network without an enforcer gets none."""
     user.run("helm install weaveipam deploy/helm/weaveipam -n kube-system --set networkPolicy.enabled=false")
-    user.run("kubectl wait crd/weavepools.weaveipam.io --for condition=Established")
-    spec = {"ranges": ["192.0.2.240-192.0.2.249"], "namespaceSelector": "kubernetes.io/metadata.name=default"}
-    user.create(
-        {"apiVersion": "weaveipam.io/v1", "kind": "WeavePool", "metadata": {"name": "shop"}, "spec": spec}
-    )
-    for namespace, address in (("default", "192.0.2.240"), ("kube-system", "192.0.2.241")):
-        status = json.dumps({"status": {"loadBalancer": {"ingress": [{"ip": address}]}}})
-        user.run(f"kubectl -n {namespace} create service loadbalancer web --tcp=80")
-        user.run(f"kubectl -n {namespace} patch service web --subresource=status -p '{status}'")
 
-    command, report = user.preflight("pod-network")
-    user.run("kubectl delete weavepool/shop; kubectl -n default delete service/web")
+    command, _ = user.preflight("pod-network")
     user.run("helm uninstall weaveipam -n kube-system")
 
     assert "--set networkPolicy.enabled=false" in command
-    assert "unless you widen the selector: Service kube-system/web." in report
 
 
 @needs_helm

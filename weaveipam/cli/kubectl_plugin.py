@@ -767,6 +767,16 @@ class Cluster:
         return notes.get("meta.helm.sh/release-name", ""), notes.get("meta.helm.sh/release-namespace", "")
 
     @cached_property
+    def running_version(self) -> str:
+        """The release of weaveipam's daemons, from Helm's label or else from the image's tag."""
+        daemons = self.reader.get("daemonset/weaveipam")
+        if not daemons.get("status", {}).get("currentNumberScheduled"):
+            return ""
+        image = daemons["spec"]["template"]["spec"]["containers"][0]["image"]
+        tag = image.partition("@")[0].rpartition(":")[2]
+        return str(daemons["metadata"].get("labels", {}).get("app.kubernetes.io/version", tag))
+
+    @cached_property
     def has_built_in_flannel(self) -> bool:
         """Whether K3s runs Flannel in its own process."""
         return self.distribution == "k3s" and not self.server_flag("flannel-backend").endswith("none")
@@ -1038,63 +1048,10 @@ def join_cidrs(cidrs: list[Cidr]) -> str:
     return ",".join(map(str, cidrs))
 
 
-# weaveipam.kubectl.preflight.unselected
-
-NETWORK_STATUS = "k8s.v1.cni.cncf.io/network-status"
-"""The annotation in which Multus lists the addresses of all interfaces of a pod."""
-
-
-def unselected_holders(reader: Reader) -> dict[str, list[str]]:
-    """
-    Returns such holders as `KIND NAMESPACE/NAME`, by the name of the pool.
-
-    Restricted pools are skipped, because they have always rejected these holders' replacements.
-    """
-    pools = [
-        pool
-        for pool in reader.items("weavepools.weaveipam.io")
-        if pool["spec"].get("namespaceSelector") and not pool["spec"].get("restricted")
-    ]
-    holders = [*_holders(reader)] if pools else []
-    found = {}
-    for pool in pools:
-        namespaces = reader.items("namespaces", f"--selector={pool['spec']['namespaceSelector']}")
-        selected, cidrs = {it["metadata"]["name"] for it in namespaces}, [*_cidrs(pool["spec"])]
-        names = [
-            f"{item['kind']} {qualified_name(item)}"
-            for item, addresses in holders
-            if item["metadata"]["namespace"] not in selected
-            and any(address[0] in cidr for address in addresses for cidr in cidrs)
-        ]
-        if names and "namespaces" not in reader.forbidden:
-            found[pool["metadata"]["name"]] = names
-    return found
-
-
-def _holders(reader: Reader) -> Iterator[tuple[Object, list[Cidr]]]:
-    for service in reader.items("services", "--all-namespaces"):
-        yield service, parse_cidrs(",".join(status_addresses(service)))
-    for pod in reader.items("pods", "--all-namespaces", "--field-selector=status.phase=Running"):
-        addresses = [entry["ip"] for entry in pod["status"].get("podIPs", ())]
-        with suppress(ValueError, TypeError, AttributeError):  # the pod's owner can write the annotation
-            networks = json.loads(pod["metadata"].get("annotations", {}).get(NETWORK_STATUS, "[]"))
-            addresses += [str(address) for network in networks for address in network.get("ips", ())]
-        if not pod["spec"].get("hostNetwork"):
-            yield pod, parse_cidrs(",".join(addresses))
-
-
-def _cidrs(spec: Object) -> Iterator[Cidr]:
-    for text in (*spec.get("ranges", ()), *(subnet["range"] for subnet in spec.get("subnets", ()))):
-        first, dash, last = text.replace(" ", "").partition("-")
-        if not dash:
-            yield from parse_cidrs(first)
-            continue
-        with suppress(ValueError, TypeError):  # the controller has rejected such a pool
-            yield from summarize_address_range(ip_address(first), ip_address(last))
-
-
 # weaveipam.kubectl.preflight.rules
 
+OLDEST_MINOR = 13
+"""The minor version of the oldest release whose daemons can share a cluster with this one."""
 FEATURES = {"pod-network": "podNetwork", "services": "services", "secondary-networks": "secondaryNetworks"}
 """The section of the Helm values for each feature."""
 MIGRATIONS = {
@@ -1148,6 +1105,15 @@ def _enable_features(cluster: Cluster, plan: Plan) -> None:
             'its values or manifests, or first follow "From kubectl to Helm" in the manual.'
         )
     plan.values |= {f"{FEATURES[feature]}.enabled": True for feature in plan.features}
+
+
+def _require_recent_daemons(cluster: Cluster, plan: Plan) -> None:
+    release = re.fullmatch(r"v?0\.(\d+)\.\d+", cluster.running_version)
+    if release and int(release[1]) < OLDEST_MINOR:
+        plan.refuse(
+            f"The daemons run {release[0]}, which cannot share a cluster with this release. Upgrade to "
+            f'0.{OLDEST_MINOR}.0 first, or follow "Upgrade from an earlier release" in the manual.'
+        )
 
 
 def _require_pod_network(cluster: Cluster, plan: Plan) -> None:
@@ -1427,16 +1393,9 @@ def _fit_multus(cluster: Cluster, plan: Plan) -> None:
         )
 
 
-def _name_unselected_holders(cluster: Cluster, plan: Plan) -> None:
-    for pool, holders in unselected_holders(cluster.reader).items():
-        plan.notes.append(
-            f"The namespaceSelector of pool {pool} excludes these holders of its addresses. They keep them, "
-            f"but their replacements will be refused, unless you widen the selector: {', '.join(holders)}."
-        )
-
-
 _ALWAYS = "always"
 RULES: tuple[tuple[Callable[[Cluster, Plan], None], set[str]], ...] = (
+    (_require_recent_daemons, {_ALWAYS}),
     (_require_pod_network, {"services", "secondary-networks"}),
     (_require_distinct_addresses, set(FEATURES)),
     (_choose_pod_cidrs, {"pod-network"}),
@@ -1453,7 +1412,6 @@ RULES: tuple[tuple[Callable[[Cluster, Plan], None], set[str]], ...] = (
     (_name_migrations, {"services"}),
     (_name_servicelb_leftovers, {"services"}),
     (_fit_multus, {"secondary-networks"}),
-    (_name_unselected_holders, {_ALWAYS}),
 )
 """The rules in the order in which they run, each with the features that need it."""
 
@@ -1944,14 +1902,10 @@ REQUEST_TIMEOUT_S = 20.0
 """Seconds that kubectl has to read or patch a Service."""
 UNDO_TIMEOUT_S = 60.0
 """Seconds for which the undo is retried, after a conflict with the controller or an API server error."""
-_ASSIGNMENT_METADATA = {
-    "labels": ("weaveipam.io/announced",),  # COMPAT(0.12.0, running): its controller writes the label
-    "annotations": (
-        *("weaveipam.io/announce-as", "weaveipam.io/allocated-for", "weaveipam.io/managed"),
-        *("purelb.io/allocated-by", "purelb.io/allocated-from"),
-        *("purelb.io/pool-type", "purelb.io/skip-ipv6-dad"),
-    ),
-}
+_ASSIGNMENT_ANNOTATIONS = (
+    *("weaveipam.io/announce-as", "weaveipam.io/allocated-for", "weaveipam.io/managed"),
+    *("purelb.io/allocated-by", "purelb.io/allocated-from", "purelb.io/pool-type", "purelb.io/skip-ipv6-dad"),
+)
 """The keys that the controller writes with an assignment, and by which it recognizes its own Services."""
 _OWN_PREFIX = "weaveipam.io/"
 
@@ -2025,10 +1979,8 @@ def _restore_status(invocation: Invocation, original: Object) -> str:
         return "was replaced in the meantime"
     if current["status"] == original["status"]:
         return "is unchanged"
-    metadata: Object = {
-        field: {key: original["metadata"].get(field, {}).get(key) for key in keys}
-        for field, keys in _ASSIGNMENT_METADATA.items()
-    }
+    annotations = original["metadata"].get("annotations", {})
+    metadata: Object = {"annotations": {key: annotations.get(key) for key in _ASSIGNMENT_ANNOTATIONS}}
     finalizers = current["metadata"].get("finalizers", ())
     metadata["finalizers"] = [name for name in finalizers if not name.startswith(_OWN_PREFIX)]
     others = [it for it in current["status"].get("conditions", ()) if not it["type"].startswith(_OWN_PREFIX)]

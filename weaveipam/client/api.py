@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypedDict, TypeVar
 
 from weaveipam.client.errors import InvalidRequestError
 from weaveipam.client.sync_transport import query_of, target_of
-from weaveipam.core.protocol.durable_default import is_durable_by_default
 
 if TYPE_CHECKING:  # not imported at run time, so that commands start faster
     from weaveipam.client import responses
@@ -164,21 +163,10 @@ class AllocationRequest(AllocationOptions, total=False):
     family: int | str | None
 
 
-def stated_durability(body: Mapping[str, Any]) -> bool:
-    """
-    Returns the `durable` field to send with an allocation request.
-
-    COMPAT(0.12.0, running): clients apply the default themselves, because that daemon's default is false.
-    """
-    durable: bool | None = body.get("durable")
-    return is_durable_by_default(str(body.get("key")), body.get("ttl")) if durable is None else durable
-
-
 def allocate(
     body: AllocationRequest, *, dry_run: bool = False, wait_s: float | None = None
 ) -> Call[responses.Allocation]:
     """Allocates or claims addresses for a key."""
-    body = {**body, "durable": stated_durability(body)}
     return _call("POST", "allocations", body=body, dry_run=query_flag(dry_run), wait_s=wait_s)
 
 

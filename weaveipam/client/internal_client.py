@@ -8,7 +8,6 @@ request.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from functools import partial
 from typing import Any, NamedTuple, TypedDict, Unpack, cast
 
 from weaveipam.client import api, operations, responses, watch
@@ -16,7 +15,6 @@ from weaveipam.client.api import Call
 from weaveipam.client.async_client import AsyncClient, method_of
 from weaveipam.client.async_transport import AsyncTransport
 from weaveipam.client.endpoint import Endpoint
-from weaveipam.client.errors import InvalidRequestError, RefusedError
 from weaveipam.client.results import (
     AddressRange,
     Allocation,
@@ -28,7 +26,6 @@ from weaveipam.client.results import (
     silent_member_of,
 )
 from weaveipam.core.protocol.findings import Problem
-from weaveipam.core.protocol.refusals import Cause
 
 
 class ListFilters(TypedDict, total=False):
@@ -168,18 +165,9 @@ class InternalClient(AsyncClient):
 
         With `replace`, the settings that are missing from `settings` are reset.
         """
-        change = (
-            partial(self.replace_pool, name, settings, wait=wait)
-            if replace
-            else partial(self.update_pool, name, wait=wait, **settings)
-        )
-        try:
-            return await change()
-        except RefusedError as error:
-            # COMPAT(0.12.0, running): that daemon rejects `free_addresses`, so send it only if it is needed.
-            if error.cause != Cause.FREES_ADDRESSES:
-                raise
-        return await change(free_addresses=True)
+        if replace:
+            return await self.replace_pool(name, settings, free_addresses=True, wait=wait)
+        return await self.update_pool(name, free_addresses=True, wait=wait, **settings)
 
     async def networks(self) -> list[responses.Network]:
         """Returns all networks, with the names of their pools."""
@@ -221,10 +209,7 @@ class InternalClient(AsyncClient):
         if reservations:
             body |= {"reservations": [*reservations], "reservation_problems": [*reservations.values()]}
         concerned = [{"pools": [*it.pools], "services": [*it.services]} for it in problems]
-        try:
-            await self._call("PUT", "controller", "problems", body=body | {"concerned": concerned})
-        except InvalidRequestError:  # COMPAT(0.12.0, running): that release rejects the field
-            await self._call("PUT", "controller", "problems", body=body)
+        await self._call("PUT", "controller", "problems", body=body | {"concerned": concerned})
 
     # Any request
 

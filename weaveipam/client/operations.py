@@ -17,7 +17,7 @@ from datetime import UTC, date, datetime, time
 from ipaddress import ip_address, ip_network
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
-from weaveipam.client.api import STATUS, Call, query_flag, stated_durability
+from weaveipam.client.api import STATUS, Call, query_flag
 from weaveipam.client.documents import Document
 from weaveipam.client.errors import IncompleteError, InvalidRequestError, NoSuchPoolError
 from weaveipam.client.results import (
@@ -184,7 +184,8 @@ def allocation(fields: Document, wait: float | None) -> Call[Allocation]:
     """Builds an allocation request from the fields of the HTTP API's request body."""
     # Omit defaults, so that adding a field does not break requests to daemons that would reject it.
     body = {name: value for name, value in fields.items() if value is not None and value is not False}
-    body["durable"] = stated_durability(fields)
+    if fields.get("durable") is False:  # its default depends on the key
+        body["durable"] = False
     return call(allocation_of, "POST", "allocations", body=body, wait=wait)
 
 

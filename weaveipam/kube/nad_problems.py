@@ -44,7 +44,7 @@ class NadProblems(NamedTuple):
     omitted: int = 0
     """The number of problems that exceeded the size limit."""
     earlier: tuple[str, ...] | None = None
-    """The value of `EARLIER`, or None if the controller is still that of 0.12.0."""
+    """The value of `EARLIER`, or None until the controller has updated a ConfigMap of 0.12.0 or earlier."""
 
 
 def encode_problems(problems: Iterable[NadProblem]) -> dict[str, str]:

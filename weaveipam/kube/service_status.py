@@ -102,29 +102,16 @@ def kube_proxy_skip_label(service: Object) -> str:
 
 
 def text_of(addresses: Sequence[Announced]) -> str:
-    """
-    Encodes addresses as the message of the `RECORD` condition.
-
-    COMPAT(0.12.0, running): that release reads a `layer2` address only as a `local` entry, followed by a
-    second entry with its real mode.
-    """
-    entries = [entry._asdict() for entry in without_layer2(addresses)]
-    entries += [{"address": address, "mode": "layer2"} for address in layer2_addresses(addresses)]
-    return json.dumps(entries, separators=(",", ":"))
-
-
-def layer2_addresses(entries: Iterable[Announced]) -> list[str]:
-    """Returns the addresses of the entries in `layer2` mode."""
-    return [entry.address for entry in entries if entry.mode == "layer2"]
-
-
-def without_layer2(entries: Iterable[Announced]) -> list[Announced]:
-    """Returns the entries as they are stored, with `local` in place of `layer2`."""
-    return [entry._replace(mode="local") if entry.mode == "layer2" else entry for entry in entries]
+    """Encodes addresses as the message of the `RECORD` condition."""
+    return json.dumps([entry._asdict() for entry in addresses], separators=(",", ":"))
 
 
 def with_layer2(entries: Iterable[Announced], addresses: Container[str]) -> list[Announced]:
-    """Reverses `without_layer2`, given the `layer2_addresses` of the original entries."""
+    """
+    Returns the entries, with the mode `layer2` in place of `local` for these addresses.
+
+    COMPAT(0.13.0, stored): up to that release, a `layer2` address was stored as `local`, and listed again.
+    """
     return [
         entry._replace(mode="layer2") if entry.mode == "local" and entry.address in addresses else entry
         for entry in entries
@@ -185,6 +172,5 @@ def _decode_entries(text: str) -> list[Announced]:
     except (ValueError, TypeError, RecursionError):
         return []  # the controller will rewrite the condition
     first = {entry.address: entry for entry in reversed(entries)}
-    return with_layer2(
-        (entry for entry in entries if first[entry.address] is entry), layer2_addresses(entries)
-    )
+    layer2 = {entry.address for entry in entries if entry.mode == "layer2"}
+    return with_layer2((entry for entry in entries if first[entry.address] is entry), layer2)

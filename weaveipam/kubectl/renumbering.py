@@ -23,14 +23,10 @@ REQUEST_TIMEOUT_S = 20.0
 """Seconds that kubectl has to read or patch a Service."""
 UNDO_TIMEOUT_S = 60.0
 """Seconds for which the undo is retried, after a conflict with the controller or an API server error."""
-_ASSIGNMENT_METADATA = {
-    "labels": ("weaveipam.io/announced",),  # COMPAT(0.12.0, running): its controller writes the label
-    "annotations": (
-        *("weaveipam.io/announce-as", "weaveipam.io/allocated-for", "weaveipam.io/managed"),
-        *("purelb.io/allocated-by", "purelb.io/allocated-from"),
-        *("purelb.io/pool-type", "purelb.io/skip-ipv6-dad"),
-    ),
-}
+_ASSIGNMENT_ANNOTATIONS = (
+    *("weaveipam.io/announce-as", "weaveipam.io/allocated-for", "weaveipam.io/managed"),
+    *("purelb.io/allocated-by", "purelb.io/allocated-from", "purelb.io/pool-type", "purelb.io/skip-ipv6-dad"),
+)
 """The keys that the controller writes with an assignment, and by which it recognizes its own Services."""
 _OWN_PREFIX = "weaveipam.io/"
 
@@ -104,10 +100,8 @@ def _restore_status(invocation: Invocation, original: Object) -> str:
         return "was replaced in the meantime"
     if current["status"] == original["status"]:
         return "is unchanged"
-    metadata: Object = {
-        field: {key: original["metadata"].get(field, {}).get(key) for key in keys}
-        for field, keys in _ASSIGNMENT_METADATA.items()
-    }
+    annotations = original["metadata"].get("annotations", {})
+    metadata: Object = {"annotations": {key: annotations.get(key) for key in _ASSIGNMENT_ANNOTATIONS}}
     finalizers = current["metadata"].get("finalizers", ())
     metadata["finalizers"] = [name for name in finalizers if not name.startswith(_OWN_PREFIX)]
     others = [it for it in current["status"].get("conditions", ()) if not it["type"].startswith(_OWN_PREFIX)]

@@ -41,7 +41,6 @@ from weaveipam.routing.pods.host_ports import HostPorts
 from weaveipam.routing.pods.owners import OwnersWatch, member_addresses
 from weaveipam.routing.pods.pod_routes import PodRoutes
 from weaveipam.routing.pods.route_events import RouteEvents
-from weaveipam.routing.pods.tunnel import find_device
 from weaveipam.routing.pods.tunnel_addresses import TunnelAddresses
 from weaveipam.routing.pods.tunnel_filter import TunnelFilter
 from weaveipam.routing.pods.tunnel_tracking import TunnelTracking
@@ -188,9 +187,7 @@ class RoutesLoop:
             if self._config.pod_network:
                 self._tunnel_addresses.start(host.sources())
                 threading.Thread(target=self._watch_other_rules, name="other-rules", daemon=True).start()
-                had_tunnel = find_device(netlink) > 0
-                filter_tunnel = partial(self._filter_tunnel, had_tunnel=had_tunnel)
-                threading.Thread(target=filter_tunnel, name="tunnel", daemon=True).start()
+                threading.Thread(target=self._filter_tunnel, name="tunnel", daemon=True).start()
                 self._policies.start()
                 threading.Thread(target=self._clean_up_kube_router, name="kube-router", daemon=True).start()
             self._owners.start()
@@ -380,12 +377,10 @@ class RoutesLoop:
             self._departed.clean_up(update_rules)
             self._other_rules_due.wait(CHECK_S)
 
-    def _filter_tunnel(self, *, had_tunnel: bool) -> None:
+    def _filter_tunnel(self) -> None:
         """Keeps the tunnel closed to other hosts. Has its own thread, so that no member has to wait."""
         list_members = partial(member_addresses, self._client)
-        sources = TunnelSources(
-            TunnelFilter(), self._probe_sources, list_members, self._log, had_tunnel=had_tunnel
-        )
+        sources = TunnelSources(TunnelFilter(), self._probe_sources, list_members, self._log)
         while True:
             self._filter_due.clear()
             outcome, view = self._outcome, self._owners.view

@@ -951,12 +951,11 @@ def _request(size: int, need: Need) -> transfer.SpaceRequest:
     return transfer.SpaceRequest(7, "pods", RingId("default", Family.V4), (), size, need)
 
 
-def test_headroom_is_understood_in_the_form_of_0_12() -> None:
-    """That release asks for headroom with a refill of two addresses, so no real refill has that size."""
+def test_no_refill_looks_like_a_request_for_headroom_to_0_13() -> None:
+    """That release decodes a refill of two addresses as such a request."""
     header = Header(bytes(8), Peer("a", 1), Endpoint("a", 1), codec.WIRE_VERSION)
-    released = bytes.fromhex("9a0707a4706f647392a764656661756c7404900200a0c2a0")
-    entries = [codec.encode_header(header), released, codec.encode_message(_request(2, Need.REFILL))]
+    entries = [codec.encode_header(header), codec.encode_message(_request(2, Need.REFILL))]
 
     _, messages = codec.decode_content(codec.join_content(entries))
 
-    assert messages == (_request(1, Need.HEADROOM), _request(1, Need.REFILL))
+    assert messages == (_request(1, Need.REFILL),)

@@ -347,7 +347,8 @@ def test_the_previous_release_is_upgraded_and_rolled_back(user: User) -> None:
     """An upgrade and a rollback lose no ping and no address, and pods start while releases are mixed."""
     upgrade, rollback = sections()["Upgrade"]
     load_release(user, PREVIOUS)
-    user.run(f"cd previous; helm install weaveipam deploy/helm/weaveipam -n kube-system; {ROLLOUT}")
+    install = "helm install weaveipam deploy/helm/weaveipam -n kube-system --set networkPolicy.enabled=false"
+    user.run(f"cd previous; {install}; {ROLLOUT}")
     pods_reach_each_other(user, "10.3")
     create_objects(user)
     assert 0 == count_upgraded(user)
@@ -392,8 +393,7 @@ def install_previous_with_pools(user: User, *, has_enforcer: bool) -> None:
     """Installs the previous release with Services, and creates all pools and the reservation."""
     load_release(user, PREVIOUS)
     install = "helm install weaveipam deploy/helm/weaveipam -n kube-system --set services.enabled=true"
-    if has_enforcer:
-        install += ",networkPolicy.enabled=true"
+    install += f",networkPolicy.enabled={json.dumps(has_enforcer)}"
     user.run(f"cd previous; {install}; {ROLLOUT}")
     create_objects(user)
     user.apply(POOLS)
@@ -544,9 +544,6 @@ def test_a_connection_outlasts_an_upgrade_and_a_rollback(user_with_dns: User, ha
     nodes = cycle(user.nodes)
     sticky = move_sticky_pod(user, next(nodes))
     (guarded,) = start_server(user, "guarded", "node-2")
-    if not has_enforcer:
-        assert "set networkPolicy.enabled=false" in user.run(upgrade, fails=True)
-        upgrade += ",networkPolicy.enabled=false"
 
     with stack, guarding(user, guarded, has_enforcer=has_enforcer):
         add_connection()
@@ -588,6 +585,7 @@ def test_the_previous_release_is_adopted(user: User) -> None:
     """Helm adopts and upgrades the previous release with no ping lost, and the key can then be rotated."""
     load_release(user, PREVIOUS)
     user.run("sed -i s/10.32.0.0.13/10.244.0.0\\\\/16/ previous/deploy/presets/own/config.toml")
+    user.run("sed -i '/- ...network-policy/d' previous/deploy/presets/own/kustomization.yaml")
     user.run(f"kubectl apply -k previous/deploy/presets/own; {ROLLOUT}")
     pods_reach_each_other(user, "10.244.")
     create_objects(user)

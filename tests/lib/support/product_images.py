@@ -67,7 +67,7 @@ def load_release(user: User, commit: str) -> None:
     previous = check_out(commit, user.checkout / "previous")
     # Until the next release raises the version, both images would have the same name.
     files = f"grep -rlF {__version__} deploy weaveipam/__init__.py"
-    user.run(f"cd previous; {files} | xargs -r sed -i s/{__version__}/0.12.99/g")
+    user.run(f"cd previous; {files} | xargs -r sed -i s/{__version__}/{__version__.rpartition('.')[0]}.99/g")
     archive = user.checkout / "previous.tar"
     subprocess.run([sys.executable, "-c", _SAVE_IMAGE, archive], cwd=previous, check=True)
     for node in user.nodes:

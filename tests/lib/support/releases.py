@@ -37,7 +37,7 @@ RELEASE_0_12 = "14985a9e"
 """The commit of 0.12.0, the last release whose allocations were durable only on request."""
 RELEASE_0_13 = "4fb57f15"
 """The commit of 0.13.0, the last release that enforced NetworkPolicies with kube-router."""
-PREVIOUS = RELEASE_0_12
+PREVIOUS = RELEASE_0_13
 """The only release whose daemons can share a cluster with this one."""
 
 

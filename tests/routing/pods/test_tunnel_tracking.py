@@ -66,7 +66,7 @@ def run(host: str, command: str) -> str:
 
 
 class Process:
-    """The parts of a new process that maintain the exemption. Its filter drops nothing."""
+    """The parts of a new process that maintain the exemption. Its filter admits the neighbour."""
 
     def __init__(self, mode: str = "auto", lease_s: float = LEASE_S) -> None:
         self._tracking = TunnelTracking(mode, PlainLog("json", Level.INFO, io.StringIO()))
@@ -75,8 +75,8 @@ class Process:
     def reconcile(self, tunnel: TunnelPlan, now: float) -> None:
         self._tracking.update(tunnel)
         self._filter.read_sightings()
-        plan = FilterPlan(tunnel, b"n" * NONCE_BYTES, False, self._tracking.exemption)
-        self._filter.apply(plan, frozenset(), now)
+        plan = FilterPlan(tunnel, b"n" * NONCE_BYTES, self._tracking.exemption)
+        self._filter.apply(plan, frozenset({tunnel.node + 1}), now)
 
 
 def entries(host: str, peer: str, tunnel: TunnelPlan = TUNNEL, payload: bytes = VXLAN) -> int:

@@ -226,7 +226,7 @@ _MESSAGE_TAGS, _MESSAGE_CODECS = _index_by_tag(_MESSAGES, FULL)
 _RECORD_TAGS, _RECORD_CODECS = _index_by_tag(_RECORDS, Style(omits_defaults=True))
 
 _HEADROOM_SIZE = 2
-"""COMPAT(0.12.0, running): that release sends a request for headroom as a refill of this size."""
+"""COMPAT(0.13.0, running): that release decodes a refill of this size as a request for headroom."""
 
 
 def _has_headroom_size(request: transfer.SpaceRequest) -> bool:
@@ -276,8 +276,6 @@ def _decode(entry: bytes) -> Message | None:
     if tag not in _MESSAGE_CODECS:
         return None
     message: Message = _MESSAGE_CODECS[tag].decode(tuple(fields))
-    if type(message) is transfer.SpaceRequest and _has_headroom_size(message):
-        return replace(message, need=transfer.Need.HEADROOM, size=1)
     return message
 
 

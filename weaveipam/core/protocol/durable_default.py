@@ -1,8 +1,4 @@
-"""
-Decides which allocations are durable by default.
-
-The Python client uses this module, so it imports nothing of ours, not even the prefixes in `keys`.
-"""
+"""Decides which allocations are durable by default."""
 
 from __future__ import annotations
 

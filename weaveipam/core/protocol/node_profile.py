@@ -190,8 +190,7 @@ def profile_to_document(profile: NodeProfile) -> dict[str, Any]:
         "held": sorted(map(str, profile.local.held)),
         "draining": sorted(map(str, profile.local.draining)),
         "links": list(map(_format_link, profile.links)),
-        # COMPAT(0.12.0, running): that release reads a MAC address only if it is wrapped in a list.
-        "conflicts": {str(address): [hardware] for address, hardware in profile.conflicts.items()},
+        "conflicts": {str(address): hardware for address, hardware in profile.conflicts.items()},
         "failures": {str(address): why for address, why in profile.failures.items()},
         **{
             key: [it._asdict() | {"addresses": sorted(it.addresses)} for it in values[key] or ()]
@@ -214,6 +213,7 @@ def profile_from_document(document: Any) -> NodeProfile:
         return NodeProfile(
             links=tuple(_parse_link(*entry[: len(Link._fields)]) for entry in values["links"]),
             gateways=tuple(map(_parse_address, values["gateways"])),
+            # COMPAT(0.13.0, running): that release wraps each MAC address in a list.
             conflicts={
                 _parse_address(address): _require_type(str, entry[0] if isinstance(entry, list) else entry)
                 for address, entry in values["conflicts"].items()

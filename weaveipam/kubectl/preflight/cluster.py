@@ -178,6 +178,16 @@ class Cluster:
         return notes.get("meta.helm.sh/release-name", ""), notes.get("meta.helm.sh/release-namespace", "")
 
     @cached_property
+    def running_version(self) -> str:
+        """The release of weaveipam's daemons, from Helm's label or else from the image's tag."""
+        daemons = self.reader.get("daemonset/weaveipam")
+        if not daemons.get("status", {}).get("currentNumberScheduled"):
+            return ""
+        image = daemons["spec"]["template"]["spec"]["containers"][0]["image"]
+        tag = image.partition("@")[0].rpartition(":")[2]
+        return str(daemons["metadata"].get("labels", {}).get("app.kubernetes.io/version", tag))
+
+    @cached_property
     def has_built_in_flannel(self) -> bool:
         """Whether K3s runs Flannel in its own process."""
         return self.distribution == "k3s" and not self.server_flag("flannel-backend").endswith("none")

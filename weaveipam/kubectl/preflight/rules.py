@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
@@ -16,8 +17,9 @@ from weaveipam.config.go_flags import is_true
 from weaveipam.kubectl.objects import qualified_name
 from weaveipam.kubectl.preflight.cluster import UNRECOGNIZED, Cidr, Cluster, join_cidrs, parse_cidrs
 from weaveipam.kubectl.preflight.presets import DEFAULT_CIDR, PRESET_CIDRS
-from weaveipam.kubectl.preflight.unselected import unselected_holders
 
+OLDEST_MINOR = 13
+"""The minor version of the oldest release whose daemons can share a cluster with this one."""
 FEATURES = {"pod-network": "podNetwork", "services": "services", "secondary-networks": "secondaryNetworks"}
 """The section of the Helm values for each feature."""
 MIGRATIONS = {
@@ -71,6 +73,15 @@ def _enable_features(cluster: Cluster, plan: Plan) -> None:
             'its values or manifests, or first follow "From kubectl to Helm" in the manual.'
         )
     plan.values |= {f"{FEATURES[feature]}.enabled": True for feature in plan.features}
+
+
+def _require_recent_daemons(cluster: Cluster, plan: Plan) -> None:
+    release = re.fullmatch(r"v?0\.(\d+)\.\d+", cluster.running_version)
+    if release and int(release[1]) < OLDEST_MINOR:
+        plan.refuse(
+            f"The daemons run {release[0]}, which cannot share a cluster with this release. Upgrade to "
+            f'0.{OLDEST_MINOR}.0 first, or follow "Upgrade from an earlier release" in the manual.'
+        )
 
 
 def _require_pod_network(cluster: Cluster, plan: Plan) -> None:
@@ -350,16 +361,9 @@ def _fit_multus(cluster: Cluster, plan: Plan) -> None:
         )
 
 
-def _name_unselected_holders(cluster: Cluster, plan: Plan) -> None:
-    for pool, holders in unselected_holders(cluster.reader).items():
-        plan.notes.append(
-            f"The namespaceSelector of pool {pool} excludes these holders of its addresses. They keep them, "
-            f"but their replacements will be refused, unless you widen the selector: {', '.join(holders)}."
-        )
-
-
 _ALWAYS = "always"
 RULES: tuple[tuple[Callable[[Cluster, Plan], None], set[str]], ...] = (
+    (_require_recent_daemons, {_ALWAYS}),
     (_require_pod_network, {"services", "secondary-networks"}),
     (_require_distinct_addresses, set(FEATURES)),
     (_choose_pod_cidrs, {"pod-network"}),
@@ -376,7 +380,6 @@ RULES: tuple[tuple[Callable[[Cluster, Plan], None], set[str]], ...] = (
     (_name_migrations, {"services"}),
     (_name_servicelb_leftovers, {"services"}),
     (_fit_multus, {"secondary-networks"}),
-    (_name_unselected_holders, {_ALWAYS}),
 )
 """The rules in the order in which they run, each with the features that need it."""
 

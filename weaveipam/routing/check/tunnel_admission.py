@@ -6,8 +6,7 @@ because of NAT or its `node_address`. So a claim causes a probe of the member th
 from which the proof arrives is admitted too. That needs only the member's kernel, so it works with every
 release. A forged claim gains nothing, because the proof then comes from the member's own address.
 
-A new process first probes all members, in its *survey*. If it has found a tunnel without a filter, as after
-an upgrade, it drops nothing until the survey has ended and every claim is explained.
+A new process first probes all members, in its *survey*, to learn which inherited addresses are still needed.
 
 This module performs no I/O.
 """
@@ -58,13 +57,10 @@ class Admission:
 
     Args:
         inherited: The result of `TunnelFilter.read_admitted` when this process started.
-        had_tunnel: Whether the tunnel existed then.
     """
 
-    def __init__(self, inherited: frozenset[Address] | None, *, had_tunnel: bool) -> None:
-        self.drops = inherited is not None or not had_tunnel
-        """Whether the packets from other addresses are dropped."""
-        self._inherited = inherited or frozenset()
+    def __init__(self, inherited: frozenset[Address] = frozenset()) -> None:
+        self._inherited = inherited
         self._rounds = 0
         self._owners: dict[bytes, _Member] = {}
         """The other members in the routing view, by tag."""
@@ -95,8 +91,8 @@ class Admission:
         }
 
     def forget_tunnel(self) -> None:
-        """Notes that the host has no tunnel, so that a new one starts closed."""
-        self.drops, self._proven, self._claims = True, {}, {}
+        """Notes that the host has no tunnel, so that a new one admits only advertised addresses."""
+        self._proven, self._claims = {}, {}
 
     def admitted(self, version: int) -> frozenset[Address]:
         """Returns the admitted addresses of an IP version."""
@@ -132,8 +128,6 @@ class Admission:
         self._rounds += 1
         if self._phase is _Phase.SURVEY:
             due = members.keys() - {proof.tag for proof in proofs}
-        else:
-            self.drops = self.drops or not self._claims
         return {members[tag].name for tag in due}
 
     def _note_proofs(self, proofs: Collection[Sighting], members: Mapping[bytes, _Member]) -> None:
@@ -184,8 +178,9 @@ class Admission:
                 )
         for (tag, source), claim in self._claims.items():
             if tag in members and _is_overdue(claim, now):
-                effect = "so they are dropped" if self.drops else "so the tunnel still accepts all hosts"
-                summary = f"{_describe(members[tag], source)}, and no probe confirms that, {effect}"
+                summary = (
+                    f"{_describe(members[tag], source)}, and no probe confirms that, so they are dropped"
+                )
                 yield Problem(_KIND, summary, members[tag].name).with_advice(
                     "If the address is that node's, advertise it, or let the node send ICMP errors to pods. "
                     "Otherwise another host is sending packets in its name."

@@ -35,7 +35,6 @@ class TunnelSources:
         sources: Supplies the source addresses of probes.
         list_members: Asks the daemon for the addresses of all members, by name.
         log: Receives the findings.
-        had_tunnel: Whether the tunnel existed when this process started.
     """
 
     def __init__(
@@ -44,14 +43,12 @@ class TunnelSources:
         sources: Sources,
         list_members: Callable[[], Mapping[str, Address]],
         log: PlainLog,
-        *,
-        had_tunnel: bool,
     ) -> None:
         self._filter = tunnel_filter
         self._sources = sources
         self._list_members = list_members
         self._log = log
-        self._admission = Admission(tunnel_filter.read_admitted(), had_tunnel=had_tunnel)
+        self._admission = Admission(tunnel_filter.read_admitted())
         self._nodes: Mapping[str, Address | None] = {}
         self._nonce, self._nonce_at = os.urandom(NONCE_BYTES), -math.inf
         self._round_at = -math.inf
@@ -86,7 +83,7 @@ class TunnelSources:
                         {name: it for name, it in view.nodes.items() if it and name != view.name}
                     )
                 targets = self._run_round(now) if now >= self._round_at else ()
-                plan = FilterPlan(tunnel, self._nonce, admission.drops, exemption)
+                plan = FilterPlan(tunnel, self._nonce, exemption)
                 self._filter.apply(plan, admission.admitted(tunnel.node.version), now)
                 self._probe(targets, view, prefixes)
             problems = [*admission.problems(now)]

@@ -13,7 +13,7 @@ Probes are accepted from any address, because two members could otherwise never 
 other. A probe has a TTL of 1, so it reaches no pod.
 
 The filter has no lease, so the tunnel stays closed while no process runs. It shares its table with the
-exemption of `tunnel_tracking`, because 0.12.0 replaces that table, and so removes the filter in a rollback.
+exemption of `tunnel_tracking`.
 """
 
 from __future__ import annotations
@@ -21,7 +21,6 @@ from __future__ import annotations
 import math
 import socket
 from collections.abc import Collection, Sequence
-from contextlib import suppress
 from ipaddress import ip_address
 from typing import NamedTuple
 
@@ -77,8 +76,6 @@ class FilterPlan(NamedTuple):
 
     tunnel: TunnelPlan
     nonce: bytes
-    drops: bool
-    """Whether claims are dropped, instead of only being recorded."""
     exemption: Sequence[NftChain] = ()
 
 
@@ -98,12 +95,12 @@ class TunnelFilter:
         self._admitted: frozenset[Address] = frozenset()
         self._check_at = self._renew_at = -math.inf
 
-    def read_admitted(self) -> frozenset[Address] | None:
-        """Returns the addresses that an earlier process has admitted, or None if it dropped no packets."""
-        with suppress(OSError):
-            if _STRANGERS_CHAIN in self._table.read_counters():
-                return frozenset(ip_address(key) for name, key in self._table.read()[0] if name == _ADMITTED)
-        return None
+    def read_admitted(self) -> frozenset[Address]:
+        """Returns the addresses that an earlier process has admitted."""
+        try:
+            return frozenset(ip_address(key) for name, key in self._table.read()[0] if name == _ADMITTED)
+        except OSError:
+            return frozenset()
 
     def read_sightings(self) -> tuple[set[Sighting], set[Sighting]]:
         """Returns the claims and the proofs of the last few seconds."""
@@ -169,15 +166,14 @@ def _definition(plan: FilterPlan) -> Definition:
         sighted(_CLAIMS),
         set_mark(bytes(MARK.size)),
         *(_is_probe(inner) + verdict("accept") for inner in _IP_HEADER_BYTES),
+        verdict("goto", chain=_STRANGERS_CHAIN),
     ]
-    strangers = []
-    if plan.drops:
-        strangers.append(NftChain(_STRANGERS_CHAIN, [COUNTER + verdict("drop")]))
-        rules.append(verdict("goto", chain=_STRANGERS_CHAIN))
+    # COMPAT(0.13.0, running): that release opens the tunnel after a rollback unless it finds this counter.
+    strangers = NftChain(_STRANGERS_CHAIN, [COUNTER + verdict("drop")])
     entry = is_tunnel_packet(plan.tunnel) + verdict("goto", chain=_SOURCES_CHAIN)
     chains = [NftChain(_SOURCES_CHAIN, rules), NftChain("input", [entry], "input", _LAST_PRIORITY)]
     records = dict.fromkeys((_CLAIMS, _PROOFS), version)
-    return Definition([*strangers, *chains, *plan.exemption], {_ADMITTED: version}, records)
+    return Definition([strangers, *chains, *plan.exemption], {_ADMITTED: version}, records)
 
 
 def _quoted_nonce(version: int) -> Field:

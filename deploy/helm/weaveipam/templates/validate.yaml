@@ -177,11 +177,13 @@ the tag with which the chart was packaged is always right.
   {{- /* Only Helm sets the label, so other installs are recognized by their image. */}}
   {{- $image := (first .spec.template.spec.containers).image | splitList "@" | first }}
   {{- $running := dig "metadata" "labels" "app.kubernetes.io/version" (regexFind "[^:]*$" $image) . }}
-  {{- $isOld := regexMatch "^v?0\\.([0-9]|1[01])\\.[0-9]+$" $running }}
+  {{- $oldest := semver "0.13.0" }}
+  {{- $isRelease := regexMatch `^v?0\.(0|[1-9]\d*)\.(0|[1-9]\d*)$` $running }}
+  {{- $isOld := and $isRelease (lt (semver $running).Minor $oldest.Minor) }}
   {{- if and $isOld (dig "status" "currentNumberScheduled" 0 .) (not $values.cleanNodes) }}
     {{- fail (print
-      "the daemons run " $running ", which cannot share a cluster with this release. Upgrade to 0.12 "
-      "first, or stop all daemons with: kubectl -n kube-system delete daemonset weaveipam") }}
+      "the daemons run " $running ", which cannot share a cluster with this release. Upgrade to " $oldest
+      " first, or stop all daemons with: kubectl -n kube-system delete daemonset weaveipam") }}
   {{- end }}
   {{- if not (has "--kubernetes" (first .spec.template.spec.containers).args) }}
     {{- if ne $mode "controller-only" }}

@@ -314,7 +314,6 @@ def test_facts_on_the_disk(tmp_path: Path) -> None:
 
     writer.write(snapshot)
     assert snapshot == read_snapshot(file)
-    assert {} == json.loads(file.read_text())[1], "0.2.0 reads pods there"
     file.write_text(json.dumps([[service[:4]], {"a": [["192.0.2.1"], True, False]}]))  # as 0.1.0 stored them
     assert Snapshot([service], hosts={"a": "192.0.2.1"}) == read_snapshot(file)
     limited = snapshot._replace(services=[service._replace(announcers=(Announcers("dmz", ("eth1",)),))])
@@ -328,22 +327,13 @@ def test_facts_on_the_disk(tmp_path: Path) -> None:
         assert read_snapshot(file) is None
 
 
-def test_snapshot_stores_the_backends_separately(tmp_path: Path) -> None:
-    """A snapshot keeps the checksum of the endpoints, but not among the seven fields that 0.6.0 reads."""
-    file = tmp_path / "snapshot"
-    snapshot = Snapshot([AnnouncedService("a/b", [GOOD], is_local=True, endpoints=["a"], backends=5)], [])
-
-    SnapshotWriter(file).write(snapshot)
-
-    assert (snapshot, 7) == (read_snapshot(file), len(json.loads(file.read_text())[0][0]))
-
-
-def test_snapshot_stores_layer2_as_local(tmp_path: Path) -> None:
-    """A snapshot keeps the mode `layer2`, but the elements that 0.6.0 reads and writes say `local`."""
+def test_a_snapshot_keeps_backends_and_modes(tmp_path: Path) -> None:
+    """It also reads the form of 0.13.0, which stored a `layer2` address as `local`, and listed it again."""
     file, other = tmp_path / "snapshot", Announced("fd00::5", "local")
-    service = AnnouncedService("a/b", [GOOD._replace(mode="layer2"), other], is_local=True, endpoints=["a"])
+    service = AnnouncedService("a/b", [GOOD._replace(mode="layer2"), other], True, ["a"], backends=5)
 
     SnapshotWriter(file).write(Snapshot([service], []))
     assert Snapshot([service], []) == read_snapshot(file)
-    file.write_text(json.dumps(json.loads(file.read_text())[:5]))
-    assert Snapshot([service._replace(addresses=[GOOD, other])], []) == read_snapshot(file)
+    stored = ["a/b", [GOOD, other], True, ["a"], None, "", []]
+    file.write_text(json.dumps([[stored], {}, [], {}, [], [GOOD.address], {"a/b": 5}]))
+    assert Snapshot([service], []) == read_snapshot(file)

@@ -12,21 +12,15 @@ from weaveipam.client.responses import CalicoDetection
 from weaveipam.daemon.kubernetes.services.cache import parse_addresses
 from weaveipam.daemon.kubernetes.services.forwarding import Forwarded
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
-from weaveipam.kube.service_status import (
-    Announced,
-    announcers_from,
-    layer2_addresses,
-    with_layer2,
-    without_layer2,
-)
+from weaveipam.kube.service_status import Announced, announcers_from, with_layer2
 from weaveipam.system import files
 
 FILE_NAME = "announced-services"
 """
 The file in the data directory that stores the latest `Snapshot`, as a JSON array.
 
-Its elements are the Services, an unused object, `servers`, `hosts`, `calico`, the addresses whose mode is
-`layer2` instead of `local`, each Service's `backends`, and `forwarded`.
+Its elements are the Services, an unused object, `servers`, `hosts`, `calico`, the addresses for
+`with_layer2` (now always empty), each Service's `backends`, and `forwarded`.
 """
 PREREQUISITES_FILE = "prerequisites"
 """The file that stores `ElectionStateMachine.prerequisites`. It is separate, so that it can be deleted."""
@@ -67,9 +61,8 @@ class SnapshotWriter:
     def _encode(self, snapshot: Snapshot) -> str:
         self._encoded = {service.name: self._encode_service(service) for service in snapshot.services}
         services = ",".join(text for _, text in self._encoded.values())
-        layer2 = layer2_addresses(entry for service in snapshot.services for entry in service.addresses)
         backends = {service.name: service.backends for service in snapshot.services}
-        others: list[object] = [{}, snapshot.servers, snapshot.hosts, snapshot.calico, layer2, backends]
+        others: list[object] = [{}, snapshot.servers, snapshot.hosts, snapshot.calico, [], backends]
         others.append(snapshot.forwarded)
         return f"[[{services}],{','.join(map(json.dumps, others))}]"
 
@@ -77,7 +70,7 @@ class SnapshotWriter:
         known = self._encoded.get(service.name)
         if known is not None and known[0] is service:
             return known
-        return service, json.dumps((service.name, without_layer2(service.addresses), *service[2:-3]))
+        return service, json.dumps(service[:-3])
 
 
 def read_snapshot(file: Path) -> Snapshot | None:

@@ -245,7 +245,7 @@ STORIES: list[tuple[dict[str, Any], list[str]]] = [
     ),
     (
         checked(*(report(n, problems=[{"kind": "packets-lost", "detail": n}]) for n in "abcde")),
-        ["bad a.", "bad b.", "bad c.", "bad weaveipam check --all shows 2 more like this."],
+        ["bad a.", "bad b.", "bad c.", "bad 2 more like this."],
     ),
     (
         checked(report("a", problems=[REFUSED]), counts=[FULL]),

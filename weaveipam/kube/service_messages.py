@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from contextlib import suppress
+from datetime import datetime
 from ipaddress import ip_address
 from typing import NamedTuple
 
@@ -121,5 +122,13 @@ def parse_tenures(message: str) -> list[Tenure]:
     True
     """
     matches = filter(None, map(_TENURE.fullmatch, message.split("; ")))
-    tenures = (Tenure(*match.groups("")) for match in matches)
+    tenures = (Tenure(*match.groups("")) for match in matches if _is_timestamp(match[3]))
     return [tenure._replace(node="") if tenure.node == _NO_NODE else tenure for tenure in tenures]
+
+
+def _is_timestamp(text: str) -> bool:
+    try:
+        datetime.fromisoformat(text)
+    except ValueError:
+        return False
+    return True

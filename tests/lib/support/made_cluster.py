@@ -41,6 +41,12 @@ class MadeCluster:
         self.names = [self._name(place) for place in range(self.nodes)]
         share = POOL_SIZE // self.nodes
         self.starts = [place * share for place in range(self.nodes)] + [POOL_SIZE]
+        self.released: set[str] = set()
+        """The addresses that `describe` no longer shows as in use."""
+        self.problems: list[dict[str, Any]] = []
+        """Further findings of `check`."""
+        self.held: dict[str, asyncio.Event] = {}
+        """The routes whose new requests wait, each until its event is set."""
         self.fills = [self.rng.betavariate(3, 4) for _ in self.names]
 
     def _name(self, place: int) -> str:
@@ -165,6 +171,7 @@ class MadeCluster:
                 "since": allocation["since"],
             }
             for allocation in self.allocations(address)["allocations"]
+            if address not in self.released
         ]
         empty = dict.fromkeys(("matches", "facts", "earlier", "findings", "missing", "unanswered"), ())
         return {**empty, "subject": {"kind": "address", "name": address}, "addresses": uses, "more": False}
@@ -178,7 +185,8 @@ class MadeCluster:
             if not self.is_silent(place)
         ]
         check: Any = {"members": members, "unanswered": self.unanswered()}
-        return {**check, "problems": [problem.document() for problem in combine(check, self.names[0])]}
+        problems = [problem.document() for problem in combine(check, self.names[0])]
+        return {**check, "problems": [*problems, *self.problems]}
 
 
 def application(made: MadeCluster) -> web.Application:
@@ -201,6 +209,8 @@ def application(made: MadeCluster) -> web.Application:
 
     def route(path: str, answer: Any) -> web.RouteDef:
         async def handle(request: web.Request) -> web.Response:
+            if path in made.held:
+                await made.held[path].wait()
             return web.json_response(answer(request))
 
         return web.get(f"/v1/{path}", handle)

@@ -417,6 +417,7 @@ def test_only_a_lasting_outage_is_reported(node: Node, reason: str) -> None:
     node.reconcile(lost, now=SETTLING_S)
 
     assert "address-not-announced" in node.log.getvalue()
+    assert f"{V4} of {lost.services} is not announced" in node.log.getvalue()
 
 
 def test_addresses_without_a_place(host: str, node: Node) -> None:

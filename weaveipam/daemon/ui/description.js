@@ -1,8 +1,6 @@
 // Shows the daemon's description of a pool, Service, pod, node, address, claim, container or key.
 
 import {el, table, withCode} from "./dom.js";
-import {Problems} from "./problems.js";
-import {findings} from "./story.js";
 import {link, links, nodeLinks, stateOf} from "./uses.js";
 import {age, moment} from "./words.js";
 
@@ -68,15 +66,10 @@ function filledTable(items, columns) {
   const filled = Object.entries(columns)
     .map(([head, cellOf]) => ({head, cells: items.map(item => [cellOf(item)].flat().filter(Boolean))}))
     .filter(({cells}) => cells.some(cell => cell.length));
-  const row = (_, place) => el("tr", {}, filled.map(({cells}) => el("td", {}, cells[place])));
+  const cell = ({head, cells}, place) => el("td", {"data-head": head}, cells[place]);
+  const row = (_, place) => el("tr", {}, filled.map(column => cell(column, place)));
   return table(
     filled.map(({head}) => head),
     items.map(row),
   );
-}
-
-export function findingList(problems) {
-  const list = el("ul", {class: "problems", "aria-label": "Findings"});
-  new Problems(list).show(findings(problems));
-  return list;
 }

@@ -52,6 +52,25 @@ export class Rows {
   }
 }
 
+const builtAs = new WeakMap(); // an element's markup before the user changed anything
+
+// Like `replaceChildren`, but keeps each child that was built alike, with its selection, focus and input.
+export function replaceChanged(parent, children) {
+  const old = new Map([...parent.children].map(child => [builtAs.get(child), child]));
+  const hadFocus = parent.contains(document.activeElement);
+  const wanted = children.map(child => {
+    if (child.parentNode === parent) return child;
+    builtAs.set(child, child.outerHTML);
+    const kept = old.get(child.outerHTML);
+    old.delete(child.outerHTML);
+    return kept ?? child;
+  });
+  for (const child of [...parent.children]) if (!wanted.includes(child)) child.remove();
+  for (const [place, child] of wanted.entries())
+    if (parent.children[place] !== child) parent.insertBefore(child, parent.children[place] ?? null);
+  if (hadFocus && !parent.contains(document.activeElement)) parent.focus({preventScroll: true});
+}
+
 // Under the pointer or the cursor.
 export function tip(text, x, y) {
   const box = get("tip");

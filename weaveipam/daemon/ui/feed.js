@@ -7,8 +7,11 @@ export class Refused extends Error {
   }
 }
 
-// The answer of a route below /v1/. Throws Refused, or TypeError if nothing answers.
-export async function ask(path, signal) {
+const TIMEOUT_S = 20; // a connection through a port forward can hang permanently
+
+// The answer of a route below /v1/. Throws Refused, or an error for `explain` if nothing answers in time.
+export async function ask(path, cancelled) {
+  const signal = AbortSignal.any([AbortSignal.timeout(1000 * TIMEOUT_S), cancelled].filter(Boolean));
   const answer = await fetch("v1/" + path, {cache: "no-store", signal});
   if (answer.status === 401) location.reload(); // the form to sign in is there
   const content = await answer.json();
@@ -73,7 +76,7 @@ export class Feed {
 
 // What to tell the user about an error of `ask`. A TypeError means that there was no response at all.
 export const explain = error =>
-  error instanceof TypeError
+  error instanceof TypeError || error.name === "TimeoutError"
     ? "There is no response. Check the daemon, and any weaveipam ui or port forward in between."
     : error.message;
 

@@ -129,6 +129,7 @@ const feeds = {
     const counts = answer.pools.filter(counted => !model.isForNames(counted));
     const first = !model.counts.length;
     model.unanswered = answer.unanswered;
+    model.counted = true;
     model.setCounts(counts);
     events.count(model.counts, answer.unanswered);
     if (!first || !counts.length) return;

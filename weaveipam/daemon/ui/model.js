@@ -15,6 +15,7 @@ export class Model {
       members: [],
       pools: [],
       counts: [],
+      counted: false, // whether `counts` has arrived
       services: undefined,
       unanswered: [],
       ring: [],

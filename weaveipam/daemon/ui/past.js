@@ -1,6 +1,6 @@
 // Shows who had an address, or which addresses a user had.
 
-import {ask} from "./feed.js";
+import {ask, explain} from "./feed.js";
 import {el, table} from "./dom.js";
 import {moment, userOf} from "./words.js";
 
@@ -19,7 +19,7 @@ export function past(name, earlier) {
     try {
       if (asked) told = tell(await ask(path + during(Date.parse(asked))));
     } catch (error) {
-      told = [el("p", {}, error.message)];
+      told = [el("p", {}, explain(error))];
     }
     if (asked === minute.value) result.replaceChildren(...told);
   }

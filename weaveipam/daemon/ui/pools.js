@@ -16,10 +16,14 @@ const ALL_MAX = 24, // with more pools, the list begins with only the fullest
   FULLEST = 6;
 
 // Reserved, cooling and unreachable addresses keep a pool below 100% although it has none to allocate.
-const isFull = pool => pool.used > 0 && !pool.free;
+const isFull = pool => pool.used + pool.unreachable > 0 && !pool.free;
 // Only an address's owner knows whether it is in use.
 const bound = pool => (pool.unreachable ? "at least " : "");
-const fill = pool => (isFull(pool) ? "none free" : `${bound(pool)}${percent(pool.used, pool.size)} used`);
+
+function fill(pool) {
+  if (pool.unreachable && !pool.used) return "usage unknown";
+  return isFull(pool) ? "none free" : `${bound(pool)}${percent(pool.used, pool.size)} used`;
+}
 
 export class Pools {
   // `choose` is called with the name and the family of a pool.
@@ -44,7 +48,8 @@ export class Pools {
       pool => [...PARTS, "size", "chosen", "several", "forServices"].map(part => pool[part]).join(),
     );
     get("more-pools").hidden = isShort;
-    get("more-pools").textContent = this.all ? "Show fewer" : `Show all ${noun(counts.length, "pool")}`;
+    const total = new Set(counts.map(pool => pool.name)).size; // a dual-stack pool has two rows
+    get("more-pools").textContent = this.all ? "Show fewer" : `Show all ${noun(total, "pool")}`;
   }
 
   row(pool, choose) {

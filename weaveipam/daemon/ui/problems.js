@@ -1,6 +1,7 @@
 // A list of problems. Each takes one line, and opens to show its advice.
 
 import {Rows, command, el, withCode} from "./dom.js";
+import {links} from "./uses.js";
 
 export class Problems {
   constructor(list) {
@@ -17,10 +18,12 @@ const build = sentence =>
   update(el("li", {}, el("details", {}, el("summary"), el("div", {class: "advice"}))), sentence);
 
 // Changes only what differs, so that the focus and selected text stay while a duration counts up.
-function update(element, {level, text, more, cure, command: line, warning}) {
+function update(element, {level, text, more, others, services, cure, command: line, warning}) {
   const [summary, advice] = element.firstChild.children;
   const parts = [
     more && el("p", {}, more),
+    others && el("div", {class: "others"}, others.map(other => el("p", {}, other))),
+    services?.length && serviceList(services),
     cure && el("p", {}, "What to do: ", withCode(cure)),
     line && command(line),
     warning && el("p", {class: "risk"}, warning),
@@ -29,4 +32,9 @@ function update(element, {level, text, more, cure, command: line, warning}) {
   summary.textContent = text;
   if (advice.textContent !== parts.map(part => part.textContent).join("")) advice.replaceChildren(...parts);
   return element;
+}
+
+function serviceList(services) {
+  const label = services.length === 1 ? "Service: " : "Services: ";
+  return el("p", {class: "others"}, label, links(services.map(name => ({kind: "service", name}))));
 }

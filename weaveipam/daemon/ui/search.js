@@ -4,14 +4,15 @@ import {
   addressTable,
   earlierTable,
   factList,
-  findingList,
   isGroup,
   kindName,
   matchList,
 } from "./description.js";
-import {el, get} from "./dom.js";
+import {el, get, replaceChanged} from "./dom.js";
 import {ask, describePath, explain} from "./feed.js";
 import {past} from "./past.js";
+import {Problems} from "./problems.js";
+import {findings as sentencesOf} from "./story.js";
 import {clock} from "./words.js";
 
 export class Search {
@@ -21,6 +22,8 @@ export class Search {
     Object.assign(this, {wanted, mapButton, text: "", kind: "", all: "", asking: null, shown: null});
     this.input = get("find");
     this.box = get("found");
+    this.findings = el("ul", {class: "problems", "aria-label": "Findings"});
+    this.problems = new Problems(this.findings);
     get("search").addEventListener("submit", event => {
       event.preventDefault();
       this.open(this.input.value.trim(), "");
@@ -53,13 +56,8 @@ export class Search {
     if (text) this.load();
   }
 
-  // Loads the description again, unless the user is working with it.
   refresh() {
-    const isInUse =
-      this.box.matches(":has(:focus, details[open])") ||
-      this.box.querySelector("input")?.value ||
-      !getSelection().isCollapsed;
-    if (this.shown && !isInUse && !document.hidden) this.load();
+    if (this.shown && !document.hidden) this.load();
   }
 
   async load() {
@@ -79,23 +77,25 @@ export class Search {
   redraw() {
     if (!this.shown) return;
     const {description, at, error} = this.shown;
-    const parts = error ? [el("p", {}, explain(error))] : this.tell(description, at);
+    const parts = error ? [el("p", {}, explain(error))] : this.tell(description);
     const close = {type: "button", class: "close", "aria-label": "Close", onclick: () => this.wanted("", "")};
-    this.box.replaceChildren(el("button", close, "×"), ...parts.filter(Boolean));
+    replaceChanged(this.box, [el("button", close, "×"), ...parts.filter(Boolean)]);
+    if (!error) this.box.querySelector("time").textContent = `as of ${clock(at)}`;
   }
 
-  tell(description, at) {
+  tell(description) {
     const {subject, matches, addresses, earlier, more, missing, findings} = description;
+    this.problems.show(sentencesOf(findings));
     const onclick = () => this.wanted(this.text, this.kind, "true");
     const rest = [
       more && el("button", {type: "button", class: "copy", onclick}, "Show all"),
       ...missing.map(sentence => el("p", {class: "incomplete"}, sentence)),
-      findings.length && findingList(findings),
+      findings.length && this.findings,
     ];
-    if (!subject) return [heading("matches for", this.text, at), matchList(matches), ...rest];
+    if (!subject) return [heading("matches for", this.text), matchList(matches), ...rest];
     const onMap = subject.kind === "address" && addresses.length > 0 && this.mapButton(addresses[0]);
     return [
-      heading(kindName(subject.kind), subject.name, at, onMap),
+      heading(kindName(subject.kind), subject.name, onMap),
       factList(description),
       addresses.length && addressTable(description),
       !isGroup(subject) && past(subject.name, earlier.length > 0 && earlierTable(earlier)),
@@ -105,7 +105,7 @@ export class Search {
 }
 
 // A description is refreshed less often than the rest of the page, so it has its own time.
-function heading(kind, name, at, button) {
+function heading(kind, name, button) {
   const title = el("h2", {}, el("span", {class: "kind"}, kind), " ", name);
-  return el("div", {class: "head"}, title, el("time", {}, `as of ${clock(at)}`), button);
+  return el("div", {class: "head"}, title, el("time"), button);
 }

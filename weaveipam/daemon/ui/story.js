@@ -216,7 +216,8 @@ function fills(counts, pools, problems) {
             ` ${pool.used === 1 ? "is" : "are"} still in use.`,
         });
     } else if (pool.size && !pool.free) {
-      if (!reportedFull.has(pool.name)) told.push({level: "news", text: `${name} has no free address.`});
+      const text = `${name} has no free address${pool.unreachable ? " on a reachable node" : ""}.`;
+      if (!reportedFull.has(pool.name)) told.push({level: "news", text});
     } else if (pool.used >= FULL * pool.size) {
       nearly.push({
         name: pool.name,
@@ -224,8 +225,8 @@ function fills(counts, pools, problems) {
       });
     }
   }
-  if (nearly.length < 4) return [...told, ...nearly.map(({text}) => ({level: "warn", text}))];
   const all = [...new Set(nearly.map(pool => pool.name))];
+  if (all.length < 4) return [...told, ...nearly.map(({text}) => ({level: "warn", text}))];
   return [...told, {level: "warn", text: `${count(all.length)} pools are nearly full: ${names(all)}.`}];
 }
 
@@ -251,18 +252,31 @@ export const findings = problems => reported(problems).map(withRemovalWarning);
 // Only the steps have commands, because the summary can quote users.
 function reported(problems) {
   return [...grouped(problems, ({kind}) => kind).values()].flatMap(alike => {
-    const told = alike.slice(0, OF_A_KIND).map(({kind, subject, severity, summary, steps, nodes}, place) => ({
-      key: `${kind} ${subject} ${alike.slice(0, place).filter(other => other.subject === subject).length}`,
-      level: LEVEL_OF[severity] ?? "bad",
-      text: ended(summary),
-      more: nodes.length ? `${nodes.length === 1 ? "Node" : "Nodes"}: ${names(nodes)}.` : "",
-      cure: steps.join(" "),
-      findings: 1,
-    }));
-    const rest = alike.length - told.length;
-    if (!rest) return told;
-    const [{kind}] = alike,
-      text = `weaveipam check --all shows ${count(rest)} more like this.`;
-    return [...told, {key: `more ${kind}`, level: told[0].level, text, findings: rest}];
+    const told = alike.slice(0, OF_A_KIND).map((problem, place) => {
+      const {kind, subject, severity, summary, steps, nodes} = problem;
+      return {
+        key: `${kind} ${subject} ${alike.slice(0, place).filter(other => other.subject === subject).length}`,
+        level: LEVEL_OF[severity] ?? "bad",
+        text: ended(summary),
+        more: nodes.length ? `${nodes.length === 1 ? "Node" : "Nodes"}: ${names(nodes)}.` : "",
+        services: servicesOf([problem]),
+        cure: steps.join(" "),
+        findings: 1,
+      };
+    });
+    const rest = alike.slice(OF_A_KIND);
+    if (!rest.length) return told;
+    const others = {
+      key: `more ${alike[0].kind}`,
+      level: told[0].level,
+      text: `${count(rest.length)} more like this.`,
+      others: rest.map(({summary}) => ended(summary)),
+      services: servicesOf(rest),
+      findings: rest.length,
+    };
+    return [...told, others];
   });
 }
+
+// A summary names only the first few.
+const servicesOf = problems => [...new Set(problems.flatMap(({services = []}) => services))];

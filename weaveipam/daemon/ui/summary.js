@@ -22,7 +22,7 @@ export class Summary {
     this.story.show(story);
     get("title").textContent = there.length ? noun(there.length, "member") : "Waiting for the daemon";
     const verdict = get("verdict"),
-      [level, text] = trouble?.isStale ? ["warn", "unknown"] : judged(story);
+      [level, text] = trouble?.isStale ? ["warn", "unknown"] : judged(story, model);
     verdict.hidden = !there.length;
     verdict.className = `verdict ${level}`;
     verdict.textContent = text;
@@ -38,12 +38,11 @@ export class Summary {
   }
 }
 
-function judged(story) {
+function judged(story, {check, decisions, counted}) {
   const problems = story.reduce((sum, {level, findings}) => sum + (findings ?? Number(level === "bad")), 0);
   if (story.some(sentence => sentence.level === "bad")) return ["bad", noun(problems, "problem")];
-  return story.some(sentence => sentence.level === "warn")
-    ? ["warn", "needs attention"]
-    : ["good", "healthy"];
+  if (story.some(sentence => sentence.level === "warn")) return ["warn", "needs attention"];
+  return check && decisions && counted ? ["good", "healthy"] : ["pending", "checking"];
 }
 
 function totals(members, quorum, counts) {

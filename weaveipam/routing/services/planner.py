@@ -17,6 +17,7 @@ from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.fitness import ADDRESS_REFUSED, Fault
 from weaveipam.core.protocol.node_profile import Link
 from weaveipam.core.protocol.reports import Level, LoggedProblem
+from weaveipam.core.protocol.wording import listed
 from weaveipam.routing.model import Address
 from weaveipam.routing.services.calico import Detection
 from weaveipam.routing.services.choice import Choice
@@ -167,7 +168,7 @@ class Planner:
                 address, devices.get(address, ()), is_held=bool(places) and address in self.staying
             )
         probes = [self._probe(address, device) for address in steps.to_probe for device in devices[address]]
-        warnings += [*self._warnings(choices.values(), now), *self.watch.review(choices, now)]
+        warnings += [*self._warnings(choices, now), *self.watch.review(choices, now)]
         self.pending.update(self.claims.addresses, self.failures, self._stuck, self._unannounced)
         due_at = min([steps.due_at, *(at for at in self._unannounced.values() if at > now)])
         return Plan(changes, probes, steps.reannounce, warnings, due_at)
@@ -254,10 +255,12 @@ class Planner:
         hardware = self._host.links[self._host.indices[device]].hardware
         return Probe(Channel("addresses", device, address.version), address, source, hardware)
 
-    def _warnings(self, choices: Iterable[Choice], now: float) -> Iterator[Problem]:
+    def _warnings(self, choices: Mapping[Address, Choice], now: float) -> Iterator[Problem]:
         """Reports addresses that this node cannot hold, and unannounced addresses that have endpoints."""
         unannounced = {
-            it.address: it.why for it in choices if it.reason not in {"", "NoEndpoints", "NoFitNode"}
+            address: f"{address} of {listed(it.services.split())} is not announced: {it.why}"
+            for address, it in choices.items()
+            if it.reason not in {"", "NoEndpoints", "NoFitNode"}
         }
         self._unannounced = {key: self._unannounced.get(key, now + SETTLING_S) for key in unannounced}
         reasons = {address: why for address, why in unannounced.items() if now >= self._unannounced[address]}

@@ -118,7 +118,7 @@ def test_addresses_spread_and_stay() -> None:
         ([service("b")], "az", "a", "forwards"),
         ([service("z")], "az", "a", "forwards"),
         ([service([""])], "a", "a", "forwards"),
-        ([service("b", is_local=True)], "acz", None, "is Local"),
+        ([service("b", is_local=True)], "acz", None, "no daemon responds on b"),
         ([service("")], "abcz", None, "no endpoint"),
         ([service("z")], "z", None, "are down"),
         ([service("x")], "xc", "c", "forwards"),

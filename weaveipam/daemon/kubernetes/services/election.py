@@ -630,7 +630,13 @@ class NodeElection:
         if failures := self._failures.get(address):
             return f"{min(failures)} cannot hold it: {failures[min(failures)]}"
         why = "externalTrafficPolicy is Local, and no node that can announce it has a ready endpoint"
-        for name in sorted(required_nodes(services) or ()):
+        required = sorted(required_nodes(services) or ())
+        if required and not any(name in self._cluster.live for name in required):
+            return (
+                f"no daemon responds on {listed(required)}, and with externalTrafficPolicy: Local only a node"
+                " with a ready endpoint can announce it"
+            )
+        for name in required:
             if name in self._profiles and self._profiles[name].is_excluded:
                 return f"{why}. The endpoint's node {name} has the label {EXCLUDED}. {EXCLUDED_ADVICE}"
         return why

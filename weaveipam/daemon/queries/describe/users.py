@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
+from datetime import datetime
 
 from ring.address import format_address
 from ring.ring import Peer
@@ -14,6 +15,7 @@ from weaveipam.core.protocol.requests.allocation import GetAllocations
 from weaveipam.core.protocol.requests.history import GetHistory
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.wording import listed
+from weaveipam.daemon.kubernetes.check.object_helpers import seconds_since
 from weaveipam.daemon.kubernetes.check.sandboxes import POD_REJECTED, POD_STUCK
 from weaveipam.daemon.kubernetes.check.services import CONTROLLER_DOWN, PENDING
 from weaveipam.daemon.kubernetes.services.model import ServedAddress
@@ -104,7 +106,9 @@ def _describe_endpoints(endpoints: Sequence[Endpoint], silent: Collection[str]) 
 
 
 def _describe_tenure(tenure: Tenure, *, is_only: bool) -> str:
-    text = tenure.since if is_only else f"{tenure.since} ({tenure.address})"
+    ago = short_time(max(0, seconds_since(tenure.since)))
+    text = f"{datetime.fromisoformat(tenure.since):%Y-%m-%d %H:%M} UTC, {ago} ago"
+    text += "" if is_only else f" ({tenure.address})"
     return f"{text}. It last left {tenure.previous}, because {tenure.why}." if tenure.previous else text
 
 

@@ -300,7 +300,7 @@ OUTAGES = [
     Failure(
         "a blocked gossip port",
         firewall("-I"),
-        {"node node-3": ("no-answer", "firewall")},
+        {"node node-3": ("no-answer", "firewall", "Node state: Ready")},
         firewall("-D"),
     ),
     Failure(
@@ -362,6 +362,21 @@ async def test_descriptions_name_the_cause(world: World, failures: list[Failure]
         if failure.repair:
             await failure.repair(world)
             await describe_until(world, [*failure.shows][-1], is_quiet)
+
+
+async def test_a_deleted_node_and_its_successor_are_described(world: World) -> None:
+    """The description says what happens to the addresses, and that a new Node with the name is not ready."""
+    await asyncio.to_thread(world.cluster.kill, "node-3")
+    await world.rig.admin.delete(NODES, "node-3")
+    read = partial(world.run, "describe", "node", "node-3")
+    text = await async_wait_until(read, accept=lambda text: "Daemon: dead" in text, timeout_s=WAIT_S)
+    assert has_all(("Node state: does not exist", "its addresses are reclaimed"), text), text
+
+    await world.run("peer", "remove", "node-3")
+    await world.rig.admin.create(NODES, {"metadata": {"name": "node-3"}})
+    await node_is("False")(world)
+
+    await describe_until(world, "node node-3", partial(has_all, ("Daemon: removed", "Node state: NotReady")))
 
 
 async def test_a_developer_sees_the_announcer_in_the_service(world: World) -> None:

@@ -1,5 +1,5 @@
 """
-Reads single Services and pods for `weaveipam describe`, and explains why one has no address.
+Reads single Services, pods and Nodes for `weaveipam describe`, and explains why one has no address.
 
 Nothing is watched or cached. The methods propagate the errors of the API client.
 """
@@ -13,6 +13,7 @@ from ring.address import Family, format_address
 from weaveipam.core.protocol.keys import User
 from weaveipam.daemon.kubernetes.check import services
 from weaveipam.daemon.kubernetes.check.address_users import uses_of_pod, uses_of_service
+from weaveipam.daemon.kubernetes.check.nodes import NodeState, read_host
 from weaveipam.daemon.kubernetes.check.object_helpers import age_s, get_or_none, list_named
 from weaveipam.daemon.kubernetes.check.sandboxes import read_failure
 from weaveipam.daemon.kubernetes.services.cache import parse_addresses
@@ -55,7 +56,7 @@ class Workload(NamedTuple):
 
 
 class WorkloadReader:
-    """Reads Services and pods with the RBAC permissions of the daemon's pod."""
+    """Reads Services, pods and Nodes with the RBAC permissions of the daemon's pod."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
@@ -64,6 +65,10 @@ class WorkloadReader:
         """Returns the Services or pods with a name, in all namespaces unless it is `NAMESPACE/NAME`."""
         listed = await list_named(self._client, _KINDS[kind], name, names_only=True)
         return [User(kind, f"{it['metadata']['namespace']}/{it['metadata']['name']}") for it in listed]
+
+    async def read_node(self, name: str) -> NodeState:
+        """Returns the state of a Node, which may not exist."""
+        return await read_host(self._client, name)
 
     async def read_service(self, name: str) -> Workload | None:
         """Returns the state of the Service `NAMESPACE/NAME`, or None if it does not exist."""

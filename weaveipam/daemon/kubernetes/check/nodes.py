@@ -167,13 +167,21 @@ async def get_node(client: Client, name: str) -> Object | None:
     return await get_or_none(client, NODES, name) if is_valid_name else None
 
 
-async def _read_node(client: Client, name: str) -> NodeState:
+async def read_host(client: Client, name: str) -> NodeState:
+    """Returns the state of a node, without that of its daemon pod. API client errors propagate."""
     node = await get_node(client, name)
     if node is None:
         return NodeState(Host.NO_NODE)
     if (ready := condition_of(node, "Ready").get("status")) in {"True", "False"}:
-        return NodeState(Host.RUNNING, (await read_pods(client, DAEMON_SET, name))[0], ready == "True")
+        return NodeState(Host.RUNNING, is_ready=ready == "True")
     return NodeState(Host.OUT_OF_SERVICE if OUT_OF_SERVICE in taints_of(node) else Host.SILENT)
+
+
+async def _read_node(client: Client, name: str) -> NodeState:
+    state = await read_host(client, name)
+    if state.host is not Host.RUNNING:
+        return state
+    return state._replace(pod=(await read_pods(client, DAEMON_SET, name))[0])
 
 
 def findings(

@@ -17,12 +17,22 @@ from weaveipam.core.protocol.requests.status import MemberView
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.core.protocol.wording import short_count
 from weaveipam.core.rules import RULES
+from weaveipam.daemon.kubernetes.check.nodes import Host
 from weaveipam.daemon.kubernetes.services.model import ServedAddress
 from weaveipam.daemon.queries.describe.report import Report
 from weaveipam.daemon.queries.refusals import expect_response
 
 COUNTED_MAX = 1000
 """The most addresses in use on a node that a short description reads, in order to count their users."""
+_HOST_STATES = {
+    Host.NO_NODE: "does not exist in Kubernetes",
+    Host.OUT_OF_SERVICE: "out of service",
+    Host.SILENT: "unknown, because its kubelet does not report",
+}
+_RECLAIMED = (
+    "If the controller has seen the daemon on that Node, it removes the daemon after a minute or two, and its"
+    " addresses are reclaimed."
+)
 
 
 async def describe_node(report: Report, member: MemberView) -> None:
@@ -31,6 +41,7 @@ async def describe_node(report: Report, member: MemberView) -> None:
     replies = await holders.ask(GetReport(), [name])
     own = next((it.response for it in replies.responses if isinstance(it.response, MemberReport)), None)
     report.say("Daemon", _state(member, own))
+    await add_node_state(report, name, is_down=member.state is not MemberState.ALIVE)
     served = await holders.election.served() if holders.election else {}
     announced = {address: entry for address, entry in served.items() if name in entry.nodes}
     if served:
@@ -45,6 +56,23 @@ async def describe_node(report: Report, member: MemberView) -> None:
     report.say("Quorum", await _quorum(report, member))
     # The findings about a pool belong to that pool's description, so no member needs to check its pools.
     report.findings += findings_of_node(name, (await report.check_cluster(only_pools=())).problems)
+
+
+async def describe_removed_node(report: Report, name: str) -> None:
+    """Describes a node whose daemon was removed. A new Node may have its name, and wait for a daemon."""
+    report.say("Daemon", "removed from the cluster, and no new daemon has joined with its name")
+    await add_node_state(report, name)
+    report.findings += findings_of_node(name, (await report.check_cluster(only_pools=())).problems)
+
+
+async def add_node_state(report: Report, name: str, *, is_down: bool = False) -> None:
+    """Adds the state of the Node, on Kubernetes. `is_down` is true for a member that is unreachable."""
+    node = await report.read_kubernetes(lambda reader: reader.read_node(name))
+    if node is None:
+        return
+    state = _HOST_STATES.get(node.host, "Ready" if node.is_ready else "NotReady")
+    is_reclaimed = is_down and node.host in {Host.NO_NODE, Host.OUT_OF_SERVICE}
+    report.say("Node state", f"{state}. {_RECLAIMED}" if is_reclaimed else state)
 
 
 def findings_of_node(name: str, problems: Iterable[ClusterProblem]) -> list[ClusterProblem]:

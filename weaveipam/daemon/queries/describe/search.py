@@ -23,7 +23,12 @@ from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.protocol.wording import did_you_mean
 from weaveipam.daemon.queries.describe import users
 from weaveipam.daemon.queries.describe.addresses import describe_address
-from weaveipam.daemon.queries.describe.nodes import describe_node, findings_of_node
+from weaveipam.daemon.queries.describe.nodes import (
+    add_node_state,
+    describe_node,
+    describe_removed_node,
+    findings_of_node,
+)
 from weaveipam.daemon.queries.describe.pools import describe_pool
 from weaveipam.daemon.queries.describe.report import Report
 from weaveipam.daemon.queries.history import parse_logged_address
@@ -98,6 +103,7 @@ async def _describe_from_findings(report: Report, name: str, kinds: Collection[s
         return User("pool", name)
     if "node" in kinds and (found := findings_of_node(name, problems)):
         report.say("Daemon", "not a member of the cluster")
+        await add_node_state(report, name)
         report.findings += found
         return User("node", name)
     return None
@@ -119,7 +125,7 @@ async def _describe_subject(report: Report, subject: User, allocations: list[res
             if member := (await _read_members(report))[subject.name]:
                 await describe_node(report, member)
             else:
-                report.say("Daemon", "removed from the cluster")
+                await describe_removed_node(report, subject.name)
             return True
     return await users.describe_other(report, subject, allocations)
 

@@ -80,6 +80,10 @@ class AllocationTable:
         """
         self.non_service: dict[str, int] = {}
         """The number of allocated ranges that belong to no Service, for each pool that has any."""
+        self.non_durable_count = 0
+        """The number of allocations that are not durable."""
+        self.multi_address_count = 0
+        """The number of allocations that have several addresses."""
         self.changed_names: PlaceQueue = {}
         """The queue of name addresses whose allocation was added or removed. `Replicator` drains it."""
         self.changed_durable: PlaceQueue = {}
@@ -114,6 +118,10 @@ class AllocationTable:
     def has_any(self, ring: RingId) -> bool:
         """Returns whether any address of a ring is allocated on this daemon."""
         return bool(self._by_start.get(ring))
+
+    def rings(self) -> list[RingId]:
+        """Returns the rings in which this daemon has allocated addresses."""
+        return [ring for ring, by_start in self._by_start.items() if by_start]
 
     def networks(self) -> list[str]:
         """Returns the sorted names of the networks that have allocations."""
@@ -166,6 +174,17 @@ class AllocationTable:
         """Returns how many allocated ranges start in a range."""
         starts = self._starts(ring)
         return bisect_left(starts, addresses.stop) - bisect_left(starts, addresses.start)
+
+    def head(self, ring: RingId, addresses: Range, count: int) -> Range:
+        """Returns the longest beginning of a range in which at most `count` (> 0) allocated ranges start."""
+        starts = self._starts(ring)
+        index = bisect_left(starts, addresses.start) + count
+        return Range(addresses.start, min([addresses.stop, *starts[index : index + 1]]))
+
+    def has_block_in(self, ring: RingId, addresses: Range) -> bool:
+        """Returns whether an allocated range of several addresses starts in a range."""
+        starts = self._block_starts.get(ring, [])
+        return bisect_left(starts, addresses.start) < bisect_left(starts, addresses.stop)
 
     def allocated_ranges(self) -> dict[RingId, tuple[Range, ...]]:
         """Returns all allocated addresses by ring, as sorted, disjoint ranges with adjacent ones merged."""
@@ -350,6 +369,8 @@ class AllocationTable:
             self._indexes[allocation.network] = KeyIndex(by_key)
         by_key[allocation.key] = allocation
         self._indexes[allocation.network].add(allocation)
+        self.non_durable_count += not allocation.durable
+        self.multi_address_count += len(allocation.addresses) > 1
         self.expirations.add(allocation)
         self._record_transition(allocation, None)
         self._queue_if_replicated(allocation)
@@ -378,6 +399,8 @@ class AllocationTable:
         self._record_transition(allocation, ending)
         stored = self._by_key[allocation.network].pop(allocation.key)
         self._indexes[allocation.network].remove(stored)
+        self.non_durable_count -= not stored.durable
+        self.multi_address_count -= len(stored.addresses) > 1
         self.boots.pop((allocation.network, allocation.key), None)
         self.receipts.forget(allocation)
         self.share(allocation, ())

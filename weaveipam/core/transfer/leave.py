@@ -34,7 +34,7 @@ from weaveipam.core.protocol.effects import (
     Step,
     Stop,
 )
-from weaveipam.core.protocol.keys import is_node_key
+from weaveipam.core.protocol.keys import NODE, is_node_key
 from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.transfer import LeaveCancelled, LeaveNotice, LeaveNoticeAck
 from weaveipam.core.protocol.name_pools import size_without_names
@@ -57,7 +57,7 @@ from weaveipam.core.transfer.leave_obstacles import (
     obstacles,
     owned,
 )
-from weaveipam.core.transfer.leave_plan import next_batch, plan
+from weaveipam.core.transfer.leave_plan import count_within, next_batch, plan
 
 WHY_LEAVING = (
     "this daemon is leaving the cluster. Use another daemon, or keep this one with weaveipam leave --cancel"
@@ -185,7 +185,7 @@ class Leaver:
         steps.append(Report.info("leaving", detail=detail))
         node_allocations = [
             allocation
-            for allocation in self._local.allocations
+            for allocation in self._local.allocations.starting_with(None, NODE)
             if is_node_key(allocation.key, self._local.me.name)
         ]
         steps += self._local.release_allocations(node_allocations, now)
@@ -234,8 +234,7 @@ class Leaver:
             addresses=sum(map(size_without_names, ranges)),
             ranges=sum(size_without_names(addresses) > 0 for addresses in ranges),
             transfers=tuple(
-                PlannedTransfer(*transfer, len(self._local.allocations.within(*transfer[1:])))
-                for transfer in transfers
+                PlannedTransfer(*transfer, count_within(self._local, *transfer[1:])) for transfer in transfers
             ),
             unacknowledged=self._donor.grants.count_by_receiver(),
             unheard=tuple(self._unconfirmed_members()) if self.leaving else (),
@@ -420,7 +419,7 @@ class Leaver:
         attempt = self._local.departing[peer]
         allocations = self._local.allocations
         has_unconfirmed_keys = allocations.receipts.has_unverified or any(
-            UNCONFIRMED in allocation.labels for allocation in allocations.durable()
+            allocation.durable for allocation in allocations.with_labels((UNCONFIRMED,), None)
         )
         return [SendMessage(endpoint, LeaveNoticeAck(attempt, self.wants_ranges, has_unconfirmed_keys))]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ring.address import Range, format_range
+from ring.address import Family, Range, format_range, subtract
 from weaveipam.core.protocol.keys import is_node_key
 from weaveipam.core.protocol.name_pools import describe_address_ranges
 from weaveipam.core.protocol.values import Allocation, RingId
@@ -29,10 +29,9 @@ def obstacles(local: LocalState) -> list[Allocation]:
     another daemon owns. The node's own allocations are not obstacles, because they are released when the
     leave starts.
     """
-    owns = local.rings.owns
-    # Checking the merged ranges first usually saves a lookup in the ring for each allocation.
-    allocated = local.allocations.allocated_ranges()
-    owns_all = all(owns(ring, addresses) for ring, ranges in allocated.items() for addresses in ranges)
+    owns, owns_all = local.rings.owns, _owns_all_allocated(local)
+    if owns_all and not local.allocations.non_durable_count:
+        return []  # a leave asks for every batch, so the usual case must not read each allocation
     blocking = [
         allocation
         for allocation in local.allocations.with_labels((), None)
@@ -40,6 +39,15 @@ def obstacles(local: LocalState) -> list[Allocation]:
         and not is_node_key(allocation.key, local.me.name)
     ]
     return sorted(blocking, key=lambda allocation: (allocation.network, allocation.key))
+
+
+def _owns_all_allocated(local: LocalState) -> bool:
+    """Returns whether this daemon owns every address that it has allocated."""
+    return not any(
+        local.allocations.allocated_ranges_in(ring, unowned)
+        for ring in local.allocations.rings()
+        for unowned in subtract([Range(0, Family.V6.size)], local.rings[ring].ranges_of(local.me))
+    )
 
 
 def explain_blocked_start(local: LocalState) -> str:

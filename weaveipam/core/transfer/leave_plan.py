@@ -10,7 +10,6 @@ single member in a single grant. Other ranges with many allocations are transfer
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -73,10 +72,9 @@ def plan(local: LocalState, receivers: Sequence[Peer], limit: int) -> list[Range
             if (overlap := part.meet(addresses))
         ]
         undivided = RangeBundle(parts[0].receiver, ((ring, addresses),))
-        allocations = local.allocations.within(ring, addresses)
-        if any(len(allocation.addresses) > 1 for allocation in allocations):
+        if _has_multi_address_allocation(local, ring, addresses):
             inseparable.append(undivided)
-        elif any(allocation.addresses[0].range.size > 1 for allocation in allocations):
+        elif local.allocations.has_block_in(ring, addresses):
             # Dividing the range could split an allocated block.
             bundles.append(undivided)
         else:
@@ -101,17 +99,30 @@ def next_batch(local: LocalState, bundles: Sequence[RangeBundle], count_max: int
     batch: list[RangeBundle] = []
     room = count_max
     for bundle in bundles:
-        allocations = [each for part in bundle.parts for each in local.allocations.within(*part)]
-        is_divisible = len(bundle.parts) == 1 and all(len(each.addresses) == 1 for each in allocations)
-        if is_divisible and len(allocations) > room:
-            ((ring, addresses),) = bundle.parts
-            head = Range(addresses.start, allocations[room].addresses[0].range.start)
+        count = sum(count_within(local, *part) for part in bundle.parts)
+        (ring, addresses), *others = bundle.parts
+        if count > room and not others and not _has_multi_address_allocation(local, ring, addresses):
+            head = local.allocations.head(ring, addresses, room)
             return [*batch, RangeBundle(bundle.receiver, ((ring, head),))]
         batch.append(bundle)
-        room -= len(allocations)
+        room -= count
         if room <= 0:
             break
     return batch
+
+
+def count_within(local: LocalState, ring: RingId, addresses: Range) -> int:
+    """Returns the number of allocations in a range of a plan."""
+    table = local.allocations
+    if table.multi_address_count:
+        return len(table.within(ring, addresses))
+    return table.count_starting_in(ring, addresses)
+
+
+def _has_multi_address_allocation(local: LocalState, ring: RingId, addresses: Range) -> bool:
+    table = local.allocations
+    candidates = table.within(ring, addresses) if table.multi_address_count else ()
+    return any(len(allocation.addresses) > 1 for allocation in candidates)
 
 
 def _contain_whole_allocations(local: LocalState, bundles: Sequence[RangeBundle]) -> bool:
@@ -127,13 +138,12 @@ def _contain_whole_allocations(local: LocalState, bundles: Sequence[RangeBundle]
 
 def _is_accounted_for(local: LocalState, ring: RingId, addresses: Range) -> bool:
     """Returns whether every assignable address of a range is free, cooling, lent, or allocated here."""
-    allocated = ranges_in_ring(ring, local.allocations.within(ring, addresses))
-    # `allocated` is sorted, so `allocated[first:last]` are the ranges that overlap `addresses`.
-    first = bisect_right(allocated, addresses.start, key=lambda addresses: addresses.stop)
-    last = bisect_left(allocated, addresses.stop, key=lambda addresses: addresses.start)
-    used = sum(addresses.size for addresses in allocated[first:last])
-    lent = subtract(meeting(local.loans.ranges(ring), addresses), allocated[first:last])
-    accounted = used + sum(addresses.size for addresses in lent)
+    table = local.allocations
+    at_ends = filter(None, (table.at(ring, addresses.start), table.at(ring, addresses.stop - 1)))
+    if any(part.meet(addresses) and not addresses.covers(part) for part in ranges_in_ring(ring, at_ends)):
+        return False  # an allocated block reaches beyond the range
+    used = union((*table.allocated_ranges_in(ring, addresses), *meeting(local.loans.ranges(ring), addresses)))
+    accounted = sum(part.size for part in used)
     assignable = 0
     for pool_space, piece in local.pools.spaces_in(ring, addresses):
         accounted += pool_space.space.free_within(piece)

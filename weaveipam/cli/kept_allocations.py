@@ -11,10 +11,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
+from sys import intern
 from typing import TYPE_CHECKING
 
 from weaveipam.cli.cluster_requests import stream_cluster
-from weaveipam.cli.common import Failure, ask, note
+from weaveipam.cli.common import Failure, ask, note, stream_allocations
 from weaveipam.cli.output import print_progress
 from weaveipam.client import api
 from weaveipam.client.silent_members import names_of, short_names
@@ -55,17 +56,15 @@ def release_kept(names: Sequence[str]) -> None:
         Failure: a member that may have some of the allocations did not respond.
     """
     for name in names:
-        listing = ask(_list_kept(name))
-        _require_complete(listing)
+        unanswered: list[responses.SilentMember] = []
         kept = [
-            allocation
-            for allocation in listing["allocations"]
+            (intern(allocation["node"]), allocation["key"], intern(allocation["network"]))
+            for allocation in stream_allocations(_list_kept(name), unanswered)
             if allocation["labels"].keys().isdisjoint({MANAGED_BY_LABEL, GUEST_LABEL})
         ]
-        for count, allocation in enumerate(kept, 1):
-            _require_complete(
-                ask(api.release_at(allocation["node"], allocation["key"], allocation["network"]))
-            )
+        _require_complete(unanswered)
+        for count, (node, key, network) in enumerate(kept, 1):
+            _require_complete(ask(api.release_at(node, key, network))["unanswered"])
             if count % PROGRESS_EVERY == 0:
                 print_progress(f"weaveipam: released {count:,} of {len(kept):,}", "")
         note(f"released {_describe(len(kept))} of {name}")
@@ -75,11 +74,11 @@ def _list_kept(name: str) -> api.Call[responses.ClusterAllocations]:
     return api.cluster_allocations(label=f"{KEPT_FROM_LABEL}={name}")
 
 
-def _require_complete(document: responses.ClusterAllocations | responses.ClusterReleased) -> None:
+def _require_complete(unanswered: Sequence[responses.SilentMember]) -> None:
     """Raises `Failure` if some member did not respond to a cluster-wide request."""
-    if document["unanswered"]:
+    if unanswered:
         raise Failure(
-            f"the daemons are removed, but {names_of(document['unanswered'])} did not respond, so some "
+            f"the daemons are removed, but {names_of(unanswered)} did not respond, so some "
             "durable allocations may not be released. Repeat the command when all members are reachable"
         )
 

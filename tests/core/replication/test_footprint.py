@@ -2,24 +2,36 @@
 
 from __future__ import annotations
 
+import cProfile
 import tracemalloc
+from collections.abc import Callable
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from ring.address import Family, Range
-from ring.ring import Token
+from ring.ring import Peer, Token
 from support.cluster import Cluster, messages, pool
-from weaveipam.core.protocol.decisions import NameRecord
+from weaveipam.core.protocol import codec
+from weaveipam.core.protocol.decisions import ClusterConfig, NameRecord
 from weaveipam.core.protocol.effects import Durability, Persist
+from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.transfer import Grant
-from weaveipam.core.protocol.records import Leased, Record, StoredName
+from weaveipam.core.protocol.messages.voting import ConfigShare
+from weaveipam.core.protocol.records import ConfigRecord, Leased, Record, StoredName
 from weaveipam.core.protocol.requests.allocation import Allocate
-from weaveipam.core.protocol.requests.membership import Leave
-from weaveipam.core.protocol.values import Allocation, Assigned
+from weaveipam.core.protocol.requests.membership import (
+    GetDecisionProgress,
+    GetLeaveProgress,
+    Leave,
+    RemovePeers,
+)
+from weaveipam.core.protocol.values import Allocation, Assigned, Endpoint
 from weaveipam.core.state.name_store import NameStore
-from weaveipam.core.state.replicas import record_place
+from weaveipam.core.state.replicas import as_inherited, record_place
 from weaveipam.core.transfer.leave import PAGES_PER_BATCH
 from weaveipam.daemon.storage.store import Store
 
@@ -89,3 +101,93 @@ def test_a_leave_transfers_allocations_in_batches(*, crashes: bool) -> None:
     assert cluster.ended == {"c"}
     assert max(len(grant.allocations) for grant in grants) == PAGES_PER_BATCH
     assert sorted(received) == sorted(allocations)
+
+
+def peak_bytes_of(work: Callable[[], object]) -> int:
+    """The most memory that a function needs in addition to what exists before."""
+    tracemalloc.start()
+    try:
+        work()
+        return tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+
+
+def forget_last_list() -> None:
+    """Replaces the list of kept allocations that the codec caches, as if this were another process."""
+    codec.encode_record(ConfigRecord(ClusterConfig(1, (), (), kept=(allocation(0),))))
+
+
+def test_a_list_of_kept_allocations_needs_little_more_memory_than_its_bytes() -> None:
+    """Neither the sender nor a receiver that has the allocations holds the whole list in another form."""
+    allocations = {each.key: each for each in map(allocation, range(1, COUNT + 1))}
+    header = Header(bytes(8), Peer("a", 1), Endpoint("a", 1), codec.WIRE_VERSION)
+    message = ConfigShare(ClusterConfig(1, (), (), kept=tuple(allocations.values())))
+    content = codec.encode_content(header, [message])
+    forget_last_list()
+    sent_bytes = peak_bytes_of(lambda: codec.encode_content(header, [message]))
+    forget_last_list()
+    received_bytes = peak_bytes_of(lambda: codec.decode_content(content, lambda it: allocations[it.key]))
+
+    assert codec.decode_content(content) == (header, (message,))
+    assert max(sent_bytes, received_bytes) < 4.5 * len(content)
+
+
+def test_an_heir_loads_the_addresses_of_an_allocation_once(tmp_path: Path) -> None:
+    """The decision, the inherited allocation and its replica share their addresses after a restart."""
+    kept = allocation(1)
+    records = (
+        ConfigRecord(ClusterConfig(1, (), (), kept=(kept,))),
+        Leased(as_inherited(kept, "node-1")),
+        StoredName(NameRecord(*record_place(kept), Token(0, 1), kept, 1, "node-1")),
+    )
+    with closing(Store.open(tmp_path / "store").store) as store:
+        store.write([Persist(records, (), Durability.PROCESS)])
+        loaded: Any = store.read()
+
+    config, leased, replica = loaded
+    assert loaded == records
+    assert config.config.kept[0] is replica.name.kept
+    assert leased.allocation.addresses is replica.name.kept.addresses
+
+
+def test_a_removal_shows_its_progress_and_copies_no_allocation() -> None:
+    """An elector that receives the decision reuses its replicas, and the heir gets every allocation."""
+    cluster = three_daemons()
+    keys = {cluster.allocate("c", "", Allocate(f"vm{number}", durable=True)).key for number in range(9)}
+    cluster.run(5)
+    cluster.crash("c")
+    cluster.run(30)
+    details: set[str] = set()
+
+    cluster.submit("a", RemovePeers(("c",)))
+    for _ in range(500):
+        forget_last_list()
+        cluster.run(0.0005)
+        details.add(cluster.answer("a", GetDecisionProgress(("c",))).detail)
+    cluster.run(5)
+
+    voter = cluster.running("b")
+    inherited = cluster.running("a")._local.allocations
+    kept = voter._decisions.acceptor.state.config.kept
+    assert {"read 9 replicas from the electors", "moving 9 durable allocations and names"} <= details
+    assert keys == {each.key for each in kept} == {each.key for each in inherited}
+    assert all(voter._local.names.get(record_place(each)).kept is each for each in kept)
+
+
+def test_a_step_of_a_leave_costs_the_same_among_more_allocations() -> None:
+    """Sending a batch and reporting the progress do not read the allocations that are still waiting."""
+
+    def count_calls(keys: int) -> int:
+        cluster = three_daemons()
+        for number in range(keys):
+            cluster.allocate("c", "", Allocate(f"vm{number}", durable=True))
+        cluster.run(5)
+        table = cluster.running("c")._local.allocations
+        with cProfile.Profile() as profile:
+            cluster.submit("c", Leave())
+            cluster.submit("c", GetLeaveProgress())
+            cluster.run(10, lambda: len(table) < keys)
+        return sum(entry.callcount for entry in profile.getstats())
+
+    assert count_calls(8 * PAGES_PER_BATCH) - count_calls(2 * PAGES_PER_BATCH) < 6 * PAGES_PER_BATCH

@@ -174,6 +174,11 @@ class DecisionMember:
             quorum=self.proposer.attendance.quorum(),
         )
 
+    def describe_lists(self) -> str:
+        """Describes the progress of this member's ballot with long lists of records; empty if it has none."""
+        proposal = self.proposer.proposal
+        return "" if proposal is None else self._lists.describe_progress(proposal)
+
     def why_stalled(self, now: float) -> str:
         """Lists the unreachable members that block a change or the ballot, with advice; empty if none do."""
         return self.proposer.progress.why_stalled(self.proposer.proposal, now, busy=self.proposer.busy)

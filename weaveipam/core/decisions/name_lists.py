@@ -32,7 +32,7 @@ from weaveipam.core.protocol.fields import encode_in_advance
 from weaveipam.core.protocol.messages.voting import Accept, NamePage, Prepare, Promise
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView
-from weaveipam.core.state.name_store import ListReceiver, NameList, NameStore, in_pages
+from weaveipam.core.state.name_store import ListReceiver, NameList, NameStore, Place, in_pages
 from weaveipam.core.state.sticky_names import own_names
 
 PAGES_PER_STEP = 8
@@ -71,6 +71,8 @@ class _BallotLists:
     """The offer number of the proposal's list, or 0 if there is none."""
     promised: dict[Peer, _PagedPromise] = field(default_factory=dict)
     """The promise of each member whose list this proposer has started to fetch."""
+    unstored: dict[Place, NameRecord] = field(default_factory=dict)
+    """The first copy of each fetched record that this member does not store, for later copies to share."""
     is_chosen: bool = False
     """Whether the proposer has started to choose the command, and so counts no more promises."""
 
@@ -175,13 +177,19 @@ class NameLists:
         paged = lists.promised[member] = _PagedPromise(promise)
 
         def add_page(page: NamePage, now: float) -> list[Step]:
-            paged.names += map(self._local.names.intern, page.names)
+            paged.names += map(self._intern, page.names)
             paged.ended += page.ended
             paged.is_complete = page.is_last
             return count_promise(member, paged.with_records(), now) if paged.is_complete else []
 
         lists.pages.fetch(member, promise.offer, add_page)
         return []
+
+    def _intern(self, record: NameRecord) -> NameRecord:
+        """Returns an equal record that reuses an earlier copy, because every elector sends the same list."""
+        place = record.place
+        known = self._local.names.get(place) or self._lists.unstored.setdefault(place, record)
+        return known if known == record else record.sharing(known.kept)
 
     def choose(
         self, proposal: Proposal, vote: Callable[[Proposal, Accept, float], list[Step]], now: float
@@ -219,7 +227,7 @@ class NameLists:
                 [] for _ in encode_in_advance(proposal.command.kept, PAGES_PER_STEP * self._page_size)
             )
 
-        lists.is_chosen = True
+        lists.is_chosen, lists.promised, lists.unstored = True, {}, {}
         lists.pages.work(
             merge_and_store(), lambda now: vote(proposal, without_names(proposal.accept(acceptor.me)), now)
         )
@@ -230,6 +238,14 @@ class NameLists:
         request, lists = proposal.accept(member), self._lists
         is_offered = lists.ballot == proposal.ballot and lists.proposed
         return replace(request, names=(), offer=lists.proposed) if request.names and is_offered else request
+
+    def describe_progress(self, proposal: Proposal) -> str:
+        """Describes for an operator what a ballot is doing with long lists, or returns "" if it has none."""
+        if proposal.command is not None:
+            count = len(proposal.command.kept)
+            return f"moving {count:,} durable allocations and names" if count > self._page_size else ""
+        count = sum(len(paged.names) for paged in self._lists.promised.values())
+        return f"read {count:,} replicas from the electors" if count > self._page_size else ""
 
     def has_lost_lists(self, proposal: Proposal) -> bool:
         """

@@ -40,6 +40,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import replace
+from functools import partial
 from itertools import groupby, takewhile
 from random import Random
 from typing import ClassVar, TypeAlias
@@ -134,6 +135,7 @@ from weaveipam.core.requests.address_manager import AddressManager
 from weaveipam.core.requests.name_pools import NamePools
 from weaveipam.core.settings import NodeSettings
 from weaveipam.core.state.audit import pod_problems
+from weaveipam.core.state.replicas import share_with_record
 from weaveipam.core.state.rings import combine
 from weaveipam.core.timers import Timed, Timer
 from weaveipam.errors import PeerError
@@ -254,7 +256,7 @@ class Node:
     def receive(self, packet: bytes, source: Endpoint, now: float) -> tuple[Effect, ...]:
         """Handles a packet from the network. An invalid packet causes a report, and never an exception."""
         try:
-            header, messages, key = self._packets.read(packet)
+            header, messages, key = self._packets.read(packet, partial(share_with_record, self._local.names))
         except codec.VersionError as error:
             return self._packets.versions.reject(error.header, now)
         except PeerError as error:

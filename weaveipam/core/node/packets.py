@@ -69,7 +69,9 @@ class Packets:
         self._endpoint = endpoint
         self.set_cluster_id(self._cluster_id)
 
-    def read(self, packet: bytes) -> tuple[Header, tuple[Message, ...], Key]:
+    def read(
+        self, packet: bytes, share: codec.Share | None = None
+    ) -> tuple[Header, tuple[Message, ...], Key]:
         """
         Decrypts and decodes a packet, and returns its header, its messages and the key that encrypted it.
 
@@ -78,7 +80,7 @@ class Packets:
             PeerError: The bytes are not a valid packet. The exception contains a short reason.
         """
         content, key = self._security.open(packet)
-        header, messages = codec.decode_content(content)
+        header, messages = codec.decode_content(content, share)
         self.versions.accept(header)
         return header, messages, key
 

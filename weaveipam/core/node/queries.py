@@ -345,6 +345,8 @@ class Queries:
         removed = tuple(self._removed(query.names))
         view = replace(self._decisions.view(now), removed=removed)
         view = self._with_advice(view, now, is_removal=bool(query.names))
+        if query.names and not view.detail:
+            view = replace(view, detail=self._decisions.describe_lists())
         acceptor = self._decisions.acceptor
         view = replace(view, reclaims=pending_reclaims(view.absent, acceptor.state.config, acceptor.rings))
         running = [peer for name in query.names for peer in self._still_running(name, removed, view.fenced)]

@@ -1,5 +1,5 @@
 """
-Encodes and decodes packets and stored records. This is the only module that imports msgpack.
+Encodes and decodes packets and stored records.
 
 The *content* of a packet is a version byte followed by the msgpack array `[header, message, ...]`, in which
 each message is `[tag, field, ...]`. An unencrypted packet also has a four-byte checksum after the version
@@ -17,11 +17,8 @@ from collections.abc import Callable, Generator, Mapping, Sequence
 from dataclasses import replace
 from functools import cache, lru_cache
 from hashlib import blake2b
-from itertools import pairwise
-from typing import Any, get_args
+from typing import Any, TypeAlias, get_args
 from zlib import crc32
-
-import msgpack
 
 from ring.limits import NAME_BYTES_MAX
 from ring.ring import Peer, Run
@@ -29,11 +26,11 @@ from weaveipam.core.protocol import records
 from weaveipam.core.protocol.effects import STREAM_BYTES_MAX
 from weaveipam.core.protocol.field_flags import Flag
 from weaveipam.core.protocol.fields import (
-    ENTRIES_MAX,
     FULL,
     U64_MAX,
     Codec,
     Style,
+    bulky_path,
     codec_of,
     flagged,
 )
@@ -52,10 +49,14 @@ from weaveipam.core.protocol.messages import (
 )
 from weaveipam.core.protocol.messages.anti_entropy import Ownership
 from weaveipam.core.protocol.messages.membership import Rumour
+from weaveipam.core.protocol.packing import MALFORMED, pack, split_array, unpack, unpack_except
 from weaveipam.core.protocol.records import Record
 from weaveipam.core.protocol.requests.history import HistoryEntry
-from weaveipam.core.protocol.values import ClusterGenesis, Endpoint, Pool, RingId
+from weaveipam.core.protocol.values import Allocation, ClusterGenesis, Endpoint, Pool, RingId
 from weaveipam.errors import OtherReleaseError, PeerError, StorageError
+
+Share: TypeAlias = Callable[[Allocation], Allocation]
+"""Returns an equal allocation that reuses objects which the receiver already has, to save memory."""
 
 WIRE_VERSION = 5
 """
@@ -233,24 +234,26 @@ def _has_headroom_size(request: transfer.SpaceRequest) -> bool:
     return request.need is transfer.Need.REFILL and request.size == _HEADROOM_SIZE
 
 
-def _pack(value: Any) -> bytes:
-    packed: bytes = msgpack.packb(value)
-    return packed
+def _bulky_paths(classes: Mapping[int, type]) -> dict[bytes, tuple[int, ...]]:
+    """Returns the position of the `Flag.BULKY` field in each tagged array that has one, by packed tag."""
+    paths = {tag: bulky_path(cls) for tag, cls in classes.items()}
+    return {pack(tag): (1 + path[0], *path[1:]) for tag, path in paths.items() if path}
 
 
-def _unpack(packed: bytes | memoryview) -> tuple[Any, ...]:
-    """
-    Unpacks a non-empty msgpack array. Arrays are returned as tuples, at any depth.
+_MESSAGE_PATHS, _RECORD_PATHS = _bulky_paths(_MESSAGES), _bulky_paths(_RECORDS)
 
-    Raises:
-        ValueError, msgpack.UnpackException: The bytes are not such an array, or contain maps or extension
-            types.
-    """
-    entries_max = min(len(packed), ENTRIES_MAX)
-    raw = msgpack.unpackb(packed, use_list=False, max_array_len=entries_max, max_map_len=0, max_ext_len=0)
-    if type(raw) is not tuple or not raw:
-        raise ValueError("expected a non-empty array")
-    return raw
+
+def _unpack_tagged(
+    packed: bytes | memoryview, paths: Mapping[bytes, tuple[int, ...]], share: Share | None = None
+) -> tuple[Any, ...]:
+    """Unpacks a message or record, except for its `Flag.BULKY` field."""
+    path = paths.get(_packed_tag(packed))
+    return unpack(packed) if path is None else unpack_except(memoryview(packed), path, share)
+
+
+def _packed_tag(packed: bytes | memoryview) -> bytes:
+    """Returns the byte that follows the header of an array with fewer than 65,536 entries."""
+    return bytes(packed[3:4] if packed[:1] == b"\xdc" else packed[1:2])
 
 
 class VersionError(PeerError):
@@ -265,12 +268,12 @@ def _encode(message: Message) -> bytes:
     if type(message) is transfer.SpaceRequest and _has_headroom_size(message):
         message = replace(message, size=1)  # the donor prefers a whole block of two anyway
     tag = _MESSAGE_TAGS[type(message)]
-    return _pack([tag, *_MESSAGE_CODECS[tag].encode(message)])
+    return pack([tag, *_MESSAGE_CODECS[tag].encode(message)])
 
 
-def _decode(entry: bytes) -> Message | None:
+def _decode(entry: bytes | memoryview, share: Share | None = None) -> Message | None:
     """Decodes a message. Returns None if its tag is unknown."""
-    tag, *fields = _unpack(entry)
+    tag, *fields = _unpack_tagged(entry, _MESSAGE_PATHS, share)
     if type(tag) is not int:
         raise ValueError("a message is not an array with a tag")
     if tag not in _MESSAGE_CODECS:
@@ -306,7 +309,7 @@ def encode_incrementally(message: voting.ConfigShare, count: int) -> Generator[N
     # Encode the rest of the message without pools, and splice the encoded pools into the configuration.
     head, *rest = _MESSAGE_CODECS[tag].encode(replace(message, config=replace(config, pools=())))
     number, electors, _, *others = head
-    return _pack([tag, (number, electors, pools, *others), *rest])
+    return pack([tag, (number, electors, pools, *others), *rest])
 
 
 def encoded_size(message: Message) -> int:
@@ -316,12 +319,12 @@ def encoded_size(message: Message) -> int:
 
 def encode_header(header: Header) -> bytes:
     """Encodes a header, which is the first entry of a packet. Raises ValueError if a field is invalid."""
-    return _pack(codec_of(Header).encode(header))
+    return pack(codec_of(Header).encode(header))
 
 
 @lru_cache(_CACHED_MEMBERS_MAX)
 def _decode_header(entry: bytes) -> Header:
-    header: Header = codec_of(Header).decode(_unpack(entry))
+    header: Header = codec_of(Header).decode(unpack(entry))
     return header
 
 
@@ -343,12 +346,12 @@ def encode_content(header: Header, messages: Sequence[Message]) -> bytes:
     return join_content([encode_header(header), *map(encode_message, messages)])
 
 
-def decode_content(content: bytes) -> tuple[Header, tuple[Message, ...]]:
+def decode_content(content: bytes, share: Share | None = None) -> tuple[Header, tuple[Message, ...]]:
     """
     Decodes a packet's content into its header and messages. Messages with unknown tags are skipped.
 
     The time is linear in the size of the content, even for malicious input. Memory use is at most a few
-    hundred times that size.
+    hundred times that size. `share` is applied to the allocations that a decision preserves.
 
     Raises:
         VersionError: The sender has another wire version.
@@ -357,11 +360,11 @@ def decode_content(content: bytes) -> tuple[Header, tuple[Message, ...]]:
     if not 1 < len(content) <= STREAM_BYTES_MAX:
         raise PeerError(f"packet of {len(content)} bytes")
     try:
-        first, *entries = _split_entries(content[1:])
-        header = _decode_header(first)
+        first, *entries = split_array(memoryview(content)[1:])
+        header = _decode_header(bytes(first))
         if content[0] == WIRE_VERSION:
-            return header, _decode_messages(entries)
-    except (ValueError, msgpack.UnpackException) as error:
+            return header, _decode_messages(entries, share)
+    except MALFORMED as error:
         raise PeerError(f"malformed packet: {error}") from error
     why = f"wire version {content[0]} is not supported; this daemon supports {WIRE_VERSION}"
     if header.max_version == WIRE_VERSION:  # the checksum does not cover the version byte
@@ -369,12 +372,11 @@ def decode_content(content: bytes) -> tuple[Header, tuple[Message, ...]]:
     raise VersionError(why, header)
 
 
-def _decode_messages(entries: Sequence[bytes]) -> tuple[Message, ...]:
+def _decode_messages(entries: Sequence[memoryview], share: Share | None) -> tuple[Message, ...]:
     messages = []
     for entry in entries:
-        # A message starts with a one-byte array header, so its tag is the second byte.
-        cached = _CACHED_DECODERS.get(entry[1:2])
-        message = cached(entry) if cached and len(entry) <= _CACHED_BYTES_MAX else _decode(entry)
+        cached = _CACHED_DECODERS.get(_packed_tag(entry)) if len(entry) <= _CACHED_BYTES_MAX else None
+        message = cached(bytes(entry)) if cached else _decode(entry, share)
         if message is not None:
             messages.append(message)
     return tuple(messages)
@@ -392,7 +394,8 @@ def decode_packet(packet: bytes) -> tuple[Header, tuple[Message, ...]]:
 
 def plain_packet(content: bytes) -> bytes:
     """Returns the unencrypted packet for `content`, which is `CHECKSUM_BYTES` longer."""
-    return content[:1] + _checksum(content[1:]) + content[1:]
+    body = memoryview(content)[1:]
+    return b"".join((content[:1], _checksum(body), body))
 
 
 def plain_content(packet: bytes) -> bytes:
@@ -415,37 +418,18 @@ def _checksum(body: bytes | memoryview) -> bytes:
     return crc32(body).to_bytes(CHECKSUM_BYTES, "big")
 
 
-def _split_entries(body: bytes) -> list[bytes]:
-    """
-    Splits a packet's array into its entries, without decoding them. There is at least one entry.
-
-    Raises:
-        ValueError, msgpack.UnpackException: The body is not a single non-empty array.
-    """
-    unpacker = msgpack.Unpacker(max_buffer_size=len(body))
-    unpacker.feed(body)
-    count = unpacker.read_array_header()
-    ends = [unpacker.tell()]
-    for _ in range(count):
-        unpacker.skip()
-        ends.append(unpacker.tell())
-    if ends[-1] != len(body) or not count:
-        raise ValueError("the packet is empty, or has bytes after the last message")
-    return [body[start:stop] for start, stop in pairwise(ends)]
-
-
 _GENESIS_CODEC = codec_of(ClusterGenesis, Style(flagged(Flag.UNHASHED, ClusterGenesis)))
 _COMPARISON_STYLE = Style(flagged(Flag.UNCOMPARED, Pool), omits_defaults=True)
 
 
 def encode_history(entry: HistoryEntry) -> bytes:
     """Encodes an entry of the allocation history for storage."""
-    return _pack(codec_of(HistoryEntry).encode(entry))
+    return pack(codec_of(HistoryEntry).encode(entry))
 
 
 def decode_history(stored: bytes) -> HistoryEntry:
     """Decodes a stored history entry. Raises ValueError if it is corrupt."""
-    return HistoryEntry(*codec_of(HistoryEntry).decode(_unpack(stored)))
+    return HistoryEntry(*codec_of(HistoryEntry).decode(unpack(stored)))
 
 
 def encode_record(record: Record) -> bytes:
@@ -456,7 +440,7 @@ def encode_record(record: Record) -> bytes:
         ValueError: A field is outside its limits.
     """
     tag = _RECORD_TAGS[type(record)]
-    body = _pack([tag, *_RECORD_CODECS[tag].encode(record)])
+    body = pack([tag, *_RECORD_CODECS[tag].encode(record)])
     return bytes((RECORD_VERSION,)) + _record_digest(body) + body
 
 
@@ -476,8 +460,8 @@ def decode_record(stored: bytes) -> Record:
     if version != RECORD_VERSION:
         raise OtherReleaseError(f"record version {version}; this release reads {RECORD_VERSION}")
     try:
-        return _decode_known_record(_unpack(body))
-    except (ValueError, msgpack.UnpackException) as error:
+        return _decode_known_record(_unpack_tagged(body, _RECORD_PATHS))
+    except MALFORMED as error:
         raise OtherReleaseError(f"a record that this release cannot read: {error}") from error
 
 
@@ -503,7 +487,7 @@ def _record_hash(version: int) -> blake2b:
 
 def cluster_id(genesis: ClusterGenesis) -> bytes:
     """Returns the 8-byte ID that identifies a cluster in packets. It is a hash of the genesis."""
-    return blake2b(_pack(_GENESIS_CODEC.encode(genesis)), digest_size=8, person=b"birth").digest()
+    return blake2b(pack(_GENESIS_CODEC.encode(genesis)), digest_size=8, person=b"birth").digest()
 
 
 def digest_key(genesis: ClusterGenesis) -> bytes:
@@ -513,19 +497,19 @@ def digest_key(genesis: ClusterGenesis) -> bytes:
     The key depends on the nonce in the genesis, which only members know. So if packets are encrypted, an
     outsider cannot construct two different states with the same fingerprint.
     """
-    return blake2b(_pack(_GENESIS_CODEC.encode(genesis)), digest_size=16, person=b"digests").digest()
+    return blake2b(pack(_GENESIS_CODEC.encode(genesis)), digest_size=16, person=b"digests").digest()
 
 
 @cache
 def run_digests(ring_id: RingId, key: bytes) -> Callable[[Run], int]:
     """Returns a function that computes a 64-bit digest of all fields of a run in the given ring."""
-    name = _pack(ring_id)
+    name = pack(ring_id)
 
     def digest(run: Run) -> int:
         # This is called for every changed run, and is three times as fast as the generic run codec.
         # 17 bytes, because the end of the IPv6 address space is 2^128.
         start, stop = run.start.to_bytes(17, "big"), run.stop.to_bytes(17, "big")
-        content = name + _pack((start, stop, run.token, run.owner, run.author))
+        content = name + pack((start, stop, run.token, run.owner, run.author))
         return int.from_bytes(blake2b(content, digest_size=8, key=key).digest(), "big")
 
     return digest
@@ -534,7 +518,7 @@ def run_digests(ring_id: RingId, key: bytes) -> Callable[[Run], int]:
 def value_digest(value: object) -> int:
     """Returns a 64-bit digest of a pool or another protocol value, omitting fields that `==` ignores."""
     cls: type = type(value)
-    content = _pack(codec_of(cls, _COMPARISON_STYLE).encode(value))
+    content = pack(codec_of(cls, _COMPARISON_STYLE).encode(value))
     return int.from_bytes(blake2b(content, digest_size=8).digest(), "big")
 
 
@@ -542,7 +526,7 @@ def value_digest(value: object) -> int:
 def member_digest(peer: Peer, endpoint: Endpoint, refutation: int, key: bytes) -> tuple[int, int]:
     """Returns a 16-bit hash of a member's name, which selects its bucket, and a digest of its entry."""
     name_hash = blake2b(peer.name.encode(), digest_size=2, key=key).digest()
-    content = _pack((peer, endpoint, refutation))
+    content = pack((peer, endpoint, refutation))
     return int.from_bytes(name_hash, "big"), int.from_bytes(
         blake2b(content, digest_size=8, key=key).digest(), "big"
     )

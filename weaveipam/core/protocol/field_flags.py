@@ -30,5 +30,6 @@ class Flag(Enum):
     """
     The field is a tuple that can have many thousands of entries, and is sent and stored repeatedly.
 
-    Its entries omit trailing fields that have their defaults, and the same tuple is encoded only once.
+    Its entries omit trailing fields that have their defaults, and are converted one at a time (see
+    `packing`). The same tuple is encoded only once.
     """

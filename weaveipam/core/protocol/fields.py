@@ -23,18 +23,12 @@ from ring.ring import Peer, Run, Token
 from weaveipam.core.protocol import pool_labels, runs, sharing, values
 from weaveipam.core.protocol.field_flags import Flag
 from weaveipam.core.protocol.messages import membership
+from weaveipam.core.protocol.packing import ENTRIES_MAX, PackedArray, pack_entries
 
 # Limits are checked when encoding as well as decoding, so that whatever is sent or stored can be read back.
 
 TEXT_BYTES_MAX = 4096
 """The default limit for strings, in UTF-8 bytes. It is well above the longest key (512 bytes)."""
-
-ENTRIES_MAX = 1 << 22
-"""
-The most entries in a tuple, or integers in a list of runs.
-
-This allows seven times the 100,000 runs that a ring is designed for.
-"""
 
 U64_MAX = (1 << 64) - 1
 """The largest msgpack integer, and the default limit for integer fields."""
@@ -59,6 +53,9 @@ _CACHED_MAX = {cls: 1 << 10 if cls in {Run, Token} else 1 << 13 for cls in _INTE
 
 _LONG_TUPLE_MIN = 256
 """The number of a pool's ranges from which their last conversion is cached."""
+
+_PACKED_AT_ONCE = 1024
+"""How many entries of a `Flag.BULKY` field are packed before their bytes are joined."""
 
 _ONLY_INTEGERS = frozenset((int,))
 _ONLY_RUNS = frozenset((Run,))
@@ -147,36 +144,50 @@ def _remembering_last(
 
 class _BulkyCodec:
     """
-    The codec for tuples with `Flag.BULKY`, which caches the last tuple that it converted.
+    Converts tuples with `Flag.BULKY` to and from a `PackedArray`, and caches the last one.
 
     All fields with the same entry type share one instance.
     """
 
     def __init__(self, cls: type) -> None:
-        self._uncached = _tuple(codec_of(cls, Style(omits_defaults=True)), f"a list of {cls.__name__}")
+        self._entry = codec_of(cls, Style(omits_defaults=True))
+        self._message = f"a list of {cls.__name__} is not an array of at most {ENTRIES_MAX}"
         self._last: tuple[Any, Any] = (), ()
         """The last tuple and its encoding. Methods read it once, because the store encodes in a thread."""
-        self.codec = self._uncached._replace(encode=self._encode, decode=self._decode)
+        self.codec = Codec(self._encode, self._decode, "{0} == ()")
 
     def _encode(self, value: Any) -> Any:
+        if type(value) is not tuple or len(value) > ENTRIES_MAX:
+            raise ValueError(self._message)
+        if not value:
+            return ()
         cached = self._last
         if cached[0] is not value:
-            cached = self._last = value, self._uncached.encode(value)
+            starts = range(0, len(value), _PACKED_AT_ONCE)
+            pieces = (self._pack(value[start : start + _PACKED_AT_ONCE]) for start in starts)
+            cached = self._last = value, PackedArray(len(value), b"".join(pieces))
         return cached[1]
 
     def _decode(self, raw: Any) -> Any:
+        if type(raw) is not PackedArray:
+            raise ValueError(self._message)
         cached = self._last
         if cached[1] != raw:  # a proposer retransmits its proposal until all members have accepted
-            cached = self._last = self._uncached.decode(raw), raw
+            entries = map(self._entry.decode, raw)
+            value = tuple(entries if raw.share is None else map(raw.share, entries))
+            cached = self._last = value, PackedArray(raw.count, raw.entries)
         return cached[0]
+
+    def _pack(self, entries: Iterable[Any]) -> bytes:
+        return pack_entries(map(self._entry.encode, entries))
 
     def prepare(self, value: tuple[Any, ...], size: int) -> Iterator[None]:
         """Encodes `value` into the cache, yielding before each slice of `size` entries."""
-        raw: list[Any] = []
+        pieces = []
         for start in range(0, len(value), size):
             yield
-            raw += self._uncached.encode(value[start : start + size])
-        self._last = value, tuple(raw)
+            pieces.append(self._pack(value[start : start + size]))
+        self._last = value, PackedArray(len(value), b"".join(pieces))
 
 
 _bulky_codec = cache(_BulkyCodec)
@@ -378,6 +389,21 @@ def _flags_in(hint: Any) -> list[object]:
 def flagged(flag: Flag, *classes: type) -> frozenset[str]:
     """Returns the fields that have `flag` in these classes, at any depth, as `Class.field`."""
     return frozenset(name for cls in classes for name, field_flag in _flags(cls) if field_flag is flag)
+
+
+def bulky_path(hint: Any) -> tuple[int, ...]:
+    """Returns the position of a type's `Flag.BULKY` field, as an index for each depth, or () without one."""
+    if not any(flag is Flag.BULKY for _, flag in _flags(hint)):
+        return ()
+    if get_origin(hint) in (UnionType, Union):
+        return bulky_path(get_args(hint)[0])
+    hints = [_hints(hint)[field.name] for field in encoded_fields(hint)]
+    (path,) = (  # a type may have only one such field
+        (index, *bulky_path(inner))
+        for index, inner in enumerate(hints)
+        if Flag.BULKY in _flags_in(inner) or bulky_path(inner)
+    )
+    return path
 
 
 @cache

@@ -45,6 +45,21 @@ def share_labels(labels: _Labels) -> _Labels:
     return _labels(labels) if 0 < len(labels) <= LABELS_MAX else labels
 
 
+def share_parts(allocation: Allocation, other: Allocation | None) -> Allocation:
+    """
+    Returns an allocation that equals the first argument, and reuses as much as possible of `other`.
+
+    An inherited allocation differs from its record only in a label.
+    """
+    if other is None or allocation is other or allocation.key != other.key:
+        return allocation
+    if allocation == other:
+        return other
+    if (allocation.addresses, allocation.since) != (other.addresses, other.since):
+        return allocation
+    return allocation._replace(key=other.key, addresses=other.addresses, since=other.since)
+
+
 shared_receipt = lru_cache(Receipt)
 """Returns the same `Receipt` for equal arguments."""
 

@@ -178,15 +178,6 @@ class NameStore:
         """Returns the record at a place, or None."""
         return self._records.get(place)
 
-    def intern(self, record: NameRecord) -> NameRecord:
-        """
-        Returns a record that equals `record`, and shares as much as possible with the stored one.
-
-        Like `sys.intern`, this saves memory by letting equal values be one object.
-        """
-        stored_record = self._records.get(record.place, record)
-        return stored_record if stored_record == record else record.sharing(stored_record.kept)
-
     def by_place(self) -> dict[Place, NameRecord]:
         """Returns a copy of the mapping from places to records."""
         return self._records.copy()

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from ring.address import Range
 from weaveipam.core.protocol.keys import GATEWAY, NODE
+from weaveipam.core.protocol.sharing import share_labels, share_parts
 from weaveipam.core.protocol.values import (
     KEPT_FROM_LABEL,
     MANAGED_BY_LABEL,
@@ -17,7 +18,7 @@ from weaveipam.core.protocol.values import (
     Allocation,
     shared_ring_id,
 )
-from weaveipam.core.state.name_store import Place
+from weaveipam.core.state.name_store import NameStore, Place
 
 
 def is_durable_record(allocation: Allocation) -> bool:
@@ -53,6 +54,12 @@ def record_place(allocation: Allocation) -> Place:
     return shared_ring_id(allocation.network, last.family), first
 
 
+def share_with_record(names: NameStore, allocation: Allocation) -> Allocation:
+    """Returns an equal allocation that reuses the objects of its record in `names`, if there is one."""
+    record = names.get(record_place(allocation)) if allocation.addresses else None
+    return allocation if record is None else share_parts(allocation, record.kept)
+
+
 def is_name_place(place: Place) -> bool:
     """Returns whether a record's place is a name address."""
     return place[1].start in NAMES
@@ -77,7 +84,8 @@ def as_inherited(allocation: Allocation, removed: str) -> Allocation:
     """
     if inherited_from(allocation) or not belongs_to_node(allocation):
         return allocation
-    return allocation._replace(labels=tuple(sorted((*allocation.labels, (KEPT_FROM_LABEL, removed)))))
+    labels = tuple(sorted((*allocation.labels, (KEPT_FROM_LABEL, removed))))
+    return allocation._replace(labels=share_labels(labels))
 
 
 def as_claimed(allocation: Allocation) -> Allocation:
@@ -85,7 +93,7 @@ def as_claimed(allocation: Allocation) -> Allocation:
     if not inherited_from(allocation):
         return allocation
     labels = tuple(label for label in allocation.labels if label[0] != KEPT_FROM_LABEL)
-    return allocation._replace(labels=labels)
+    return allocation._replace(labels=share_labels(labels))
 
 
 def inherited_from(allocation: Allocation) -> str:

@@ -42,6 +42,7 @@ from weaveipam.core.state.replicas import (
     is_replicated,
     record_place,
     replica_of,
+    share_with_record,
 )
 
 PROVISIONAL_TTL_S = 60
@@ -97,7 +98,10 @@ def name_record(local: LocalState, place: Place, allocation: Allocation | None =
     origin = ""
     if belongs_to_node(allocation):  # unlike a gateway, which any node may reserve again
         origin = inherited_from(allocation) or ("" if allocation.name else local.me.name)
-    return NameRecord(ring, address, run.token, replica_of(allocation), origin=origin)
+    kept = replica_of(allocation)
+    if kept is not None and kept is not allocation:
+        kept = share_with_record(local.names, kept)
+    return NameRecord(ring, address, run.token, kept, origin=origin)
 
 
 def own_record(local: LocalState, place: Place) -> NameRecord | None:

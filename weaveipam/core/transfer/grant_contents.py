@@ -34,7 +34,12 @@ from weaveipam.core.protocol.name_pools import describe_address_ranges
 from weaveipam.core.protocol.records import Departing, Leased, Lent, Record
 from weaveipam.core.protocol.values import NAMES, Allocation, CoolingRange, RingId
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.replicas import belongs_to_node, inherited_from, record_place, renamed_key
+from weaveipam.core.state.replicas import (
+    belongs_to_node,
+    inherited_from,
+    renamed_key,
+    share_with_record,
+)
 from weaveipam.core.state.rings import RingChange, combine
 from weaveipam.core.state.sticky_names import can_adopt, is_already_here, lose_name
 
@@ -306,13 +311,6 @@ def _receive_allocation(
     return adopt_allocation(local, allocation, donor)
 
 
-def _stored_copy(local: LocalState, allocation: Allocation) -> Allocation:
-    """Returns the equal allocation that this daemon stores as an elector, if any, to keep only one copy."""
-    record = local.names.get(record_place(allocation))
-    kept = None if record is None else record.kept
-    return kept if kept is not None and kept == allocation else allocation
-
-
 def adopt_allocation(
     local: LocalState, allocation: Allocation, donor: str
 ) -> tuple[Allocation | None, list[Report]]:
@@ -332,7 +330,8 @@ def adopt_allocation(
     key, origin = allocation.key, inherited_from(allocation) or donor
     while local.allocations.get(allocation.network, key) is not None:
         key = renamed_key(key, origin)
-    adopted = _stored_copy(local, allocation) if key == allocation.key else allocation._replace(key=key)
+    renamed = allocation if key == allocation.key else allocation._replace(key=key)
+    adopted = share_with_record(local.names, renamed)
     local.receive_allocation(adopted)
     if adopted == allocation:
         return adopted, []

@@ -21,14 +21,24 @@ import errno
 import heapq
 import os
 import sqlite3
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from weaveipam.core.protocol.codec import OPTIONAL_KINDS, decode_record, encode_record
 from weaveipam.core.protocol.effects import Durability, Persist
-from weaveipam.core.protocol.records import ConfigRecord, Leased, Record, RecordKey, StoredName
+from weaveipam.core.protocol.records import (
+    ConfigHead,
+    ConfigRecord,
+    Leased,
+    Record,
+    RecordKey,
+    StoredName,
+    Voted,
+)
+from weaveipam.core.protocol.sharing import share_parts
+from weaveipam.core.protocol.values import Allocation
 from weaveipam.daemon.storage.config_parts import (
     CONFIG_KEY,
     PART_KINDS,
@@ -378,11 +388,12 @@ def _read(connection: sqlite3.Connection, optional: frozenset[str]) -> tuple[Rec
             raise OtherReleaseError(f"version {value} of its table; this release reads {_SCHEMA_VERSION}")
         if value != expected:
             raise _DamagedError(f"{pragma} is {value!r} and should be {expected!r}")
+    known: dict[str, Allocation] = {}
     # An open cursor would keep a damaged database open after its connection was closed.
     with closing(connection.execute("SELECT kind, key, value FROM records ORDER BY kind, key")) as rows:
-        records = [_decode_row(*row) for row in rows]
+        records = [_share_allocations(_decode_row(*row), known) for row in rows]
     optional_records = _read_optional(connection, optional, identity_text(records))
-    if shared := _sharing_allocations(optional_records, records):
+    if shared := [_share_allocations(record, known) for record in optional_records]:
         records = list(heapq.merge(records, shared, key=lambda record: record.record_key))
     # Check that the file is writable now, instead of failing at the first write.
     connection.execute("BEGIN IMMEDIATE")
@@ -390,15 +401,24 @@ def _read(connection: sqlite3.Connection, optional: frozenset[str]) -> tuple[Rec
     return tuple(records)
 
 
-def _sharing_allocations(optional: Iterable[Record], records: Sequence[Record]) -> list[Record]:
-    """Returns the optional records, in which an elector's own allocations are the objects in `records`."""
-    own = {record.allocation.key: record.allocation for record in records if isinstance(record, Leased)}
-    return [
-        StoredName(record.name.sharing(own.get(record.name.kept.key)))
-        if isinstance(record, StoredName) and record.name.kept is not None
-        else record
-        for record in optional
-    ]
+def _share_allocations(record: Record, known: dict[str, Allocation]) -> Record:
+    """
+    Returns an equal record whose allocation reuses the objects of the one in `known`, and updates `known`.
+
+    An allocation can be stored three times: as the daemon's own, as an elector's replica, and in the decision
+    that has preserved it.
+    """
+    match record:
+        case Leased(allocation):
+            shared = share_parts(allocation, known.setdefault(allocation.key, allocation))
+            return record if shared is allocation else replace(record, allocation=shared)
+        case StoredName(name) if name.kept is not None and name.kept.key in known:
+            return StoredName(name.with_kept(share_parts(name.kept, known[name.kept.key])))
+        case ConfigRecord(config) | ConfigHead(config):
+            known.update((allocation.key, allocation) for allocation in config.kept)
+        case Voted(vote) if vote is not None:
+            known.update((allocation.key, allocation) for allocation in vote.command.kept)
+    return record
 
 
 def _read_optional(connection: sqlite3.Connection, known: frozenset[str], identity: str) -> Iterator[Record]:

@@ -1,4 +1,8 @@
-"""Measures whether a query about one thing costs more among many keys or many pools."""
+"""
+Measures whether a query about one thing costs more among many keys or many pools.
+
+`bulk_operations` adds the commands that handle all keys.
+"""
 
 from __future__ import annotations
 
@@ -16,6 +20,7 @@ from typing import NamedTuple, TypeAlias
 import click
 
 from ring.address import Family, Range, parse_address
+from simulations.bench import bulk_operations
 from simulations.bench.bench import Bench, FailedError
 from simulations.bench.daemons import single_daemon, start
 from simulations.bench.results import Row, Table
@@ -130,7 +135,8 @@ def measure(bench: Bench) -> list[Table]:
         " The target is twice the time in the first column, or half a second for a search for text."
     )
     columns = [f"{size.keys:,} keys, {size.pools:,} pools" for size in sizes]
-    return [Table(title="Queries about one thing", text=text, columns=columns, rows=rows)]
+    table = Table(title="Queries about one thing", text=text, columns=columns, rows=rows)
+    return [table, bulk_operations.measure(bench, many_keys)]
 
 
 def _query_row(text: str, costs: Sequence[float]) -> Row:

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from ring.address import Family, Range
 from ring.limits import NAME_BYTES_MAX, Between
 from ring.ring import Peer, Run, Token
-from weaveipam.core.protocol import codec, decisions, fields, records
+from weaveipam.core.protocol import codec, decisions, fields, packing, records
 from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX, STREAM_BYTES_MAX
 from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.messages import (
@@ -624,7 +624,7 @@ HOSTILE = {
     "size is no power of two": packet(RAW_HEADER, [7, 1, "p", RAW_RING, [], 3, 0]),
     "size 0": packet(RAW_HEADER, [7, 1, "p", RAW_RING, [], 0, 0]),
     "text too long": packet(RAW_HEADER, [7, 1, "p" * 4097, RAW_RING, [], 1, 0]),
-    "too many entries": packet(RAW_HEADER, [11, [""] * (fields.ENTRIES_MAX + 1)]),
+    "too many entries": packet(RAW_HEADER, [11, [""] * (packing.ENTRIES_MAX + 1)]),
     "text for an array": packet(RAW_HEADER, [11, "abc"]),
 }
 

@@ -73,7 +73,7 @@ async def explain_shortage(ask: Ask, request: Allocate, error: CniError, *, is_s
             if want.family is not None
         ] or [GetAllocations(pool=pool) for kind, pool in error.findings if kind == POOL_FULL]
         if held := await held_for_vms.describe_held(ask, queries):
-            message, details = f"{message.removesuffix('.')}. {held}", held_for_vms.ADVICE
+            message, details = f"{message.removesuffix('.')}. {held}", " ".join(held_for_vms.ADVICE)
     for kind, pool in error.findings if request.sticky else ():
         if kind == POOL_FULL and (idle := await idle_names.describe_idle(ask, pool)):
             message, details = f"{message.removesuffix('.')}. {idle}", idle_names.ADVICE

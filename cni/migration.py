@@ -90,15 +90,22 @@ class NetworkSwitch:
             return []
         if names - {CONFLIST, FIRST_CONFLIST}:
             return []
-        why = (
+        summary = (
             "the CNI configuration directory has no file of the old pod network, so the container runtime "
-            "probably reads another directory, and switching this node has no effect. Set the Helm values "
-            "podNetwork.cniConfDir and podNetwork.cniBinDir to the runtime's directories. K3s with its "
-            "built-in Flannel uses /var/lib/rancher/k3s/agent/etc/cni/net.d and "
-            "/var/lib/rancher/k3s/data/cni. If the old network is already removed, set "
-            "podNetwork.migration=false"
+            "probably reads another directory, and switching this node has no effect."
         )
-        return [Problem("old-network-not-found", why)]
+        steps = (
+            (
+                "Set the Helm values podNetwork.cniConfDir and podNetwork.cniBinDir to the runtime's "
+                "directories."
+            ),
+            (
+                "K3s with its built-in Flannel uses /var/lib/rancher/k3s/agent/etc/cni/net.d and "
+                "/var/lib/rancher/k3s/data/cni."
+            ),
+            "If the old network is already removed, set podNetwork.migration=false",
+        )
+        return [Problem("old-network-not-found", summary, steps=steps)]
 
     def _poll(self) -> None:
         while True:

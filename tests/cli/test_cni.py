@@ -192,8 +192,9 @@ def test_only_a_file_that_hides_ours_is_named(
     for name, text in files.items():
         (tmp_path / name).write_text(text)
 
-    assert is_unused == ("mv 10-calico.conflist" in (explain_unused_conflist(tmp_path) or ""))
-    assert is_unused == (explain_unused_conflist(tmp_path) is not None)
+    problem = explain_unused_conflist(tmp_path)
+    assert is_unused == (problem is not None)
+    assert problem is None or "mv 10-calico.conflist" in problem.steps[-1]
 
 
 def test_whereabouts_is_replaced_only_on_request(place: Path) -> None:

@@ -12,7 +12,7 @@ from weaveipam.core.protocol.findings import Problem, Reference
 
 def member(name: str, version: str = "1", *problems: str, **options: str) -> Any:
     """The report of a member."""
-    found = [{"kind": "k", "detail": detail} for detail in problems]
+    found = [problem_document(Problem("k", summary)) for summary in problems]
     return {"name": name, "version": version, "keys": ["a1"], "options": options, "problems": found}
 
 
@@ -57,7 +57,7 @@ def test_a_silent_member_is_a_problem(since_s: float | None, expected: str) -> N
     assert problem.detail.startswith(f"No response from {expected}")
 
 
-AWAY = {"kind": "owner-away", "detail": "Start c, d again"}
+AWAY = problem_document(Problem("owner-away", "Start c, d again"))
 DEAD: Any = [
     {"name": name, "state": "dead", "seconds_in_state": 5, "advice": "start c, d again"} for name in "cd"
 ]
@@ -67,7 +67,7 @@ def test_silent_members_are_one_problem() -> None:
     """Unresponsive members form one problem, with the advice printed once, however reports are worded."""
     members: Any = [
         {**member("a"), "problems": [AWAY]},
-        {**member("b"), "problems": [{**AWAY, "detail": "taint"}]},
+        {**member("b"), "problems": [problem_document(Problem("owner-away", "taint"))]},
     ]
     (problem,) = combine({"members": members, "unanswered": DEAD, "findings": []}, "a")
 
@@ -126,6 +126,7 @@ def test_pools_that_may_be_full(size: int, managed: list[str]) -> None:
     assert [] == combine(checked(), "a", [pool], managed)
     (problem,) = combine(checked() | {"findings": [waiting.document()]}, "a", [pool], managed)
     assert ("pool-full", "p", ("a/b",)) == (problem.kind, problem.subject, problem.services)
+    assert problem.document()["pools"] == ["p"]
     away: Any = [{**pool, "used": 0, "unreachable": size}]
     assert "bring them back" in combine(checked(), "a", away, managed)[0].detail
     (problem,) = combine(checked() | {"findings": [waiting.document()]}, "a", away, managed)
@@ -134,7 +135,7 @@ def test_pools_that_may_be_full(size: int, managed: list[str]) -> None:
 
 def refused(count: int, *causes: Reference) -> Problem:
     """The finding of one node that rejects requests."""
-    return Problem("requests-refused", f"{count} so far.", "pool p (exhausted)", causes, advice="")
+    return Problem("requests-refused", f"{count} so far.", "pool p (exhausted)", causes)
 
 
 @pytest.mark.parametrize(
@@ -167,7 +168,7 @@ def test_nodes_with_the_same_refusals_are_one_problem() -> None:
 
 def test_a_document_has_all_fields_of_its_problem() -> None:
     """A client shows exactly the summary and the steps that the daemon has determined."""
-    problem = ClusterProblem("store-damaged", "It broke. Run `a. b`. Then c", "db", nodes=("a",))
+    problem = ClusterProblem("store-damaged", "It broke", "db", steps=("Run `a. b`", "Then c"), nodes=("a",))
 
     document = problem.document()
 

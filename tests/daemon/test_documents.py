@@ -302,7 +302,7 @@ ANSWERS: list[tuple[Response, object]] = [
         },
     ),
     (
-        Check((Problem("pool-full", "It is full. Widen it.", "p"),)),
+        Check((Problem("pool-full", "It is full.", "p", steps=("Widen it.",)),)),
         [
             {
                 "kind": "pool-full",

@@ -22,6 +22,7 @@ import click
 from weaveipam.cli.common import Failure, common, failing_on, socket_flag
 from weaveipam.cli.flags import log_format_of
 from weaveipam.config.options import CNI_SOCKET_NAME, CNI_VERSIONS, DEFAULT_SOCKET
+from weaveipam.core.protocol.findings import CNI_NOT_FIRST, Problem
 from weaveipam.core.protocol.reports import Level, LoggedProblem, Report
 from weaveipam.errors import ConfigError, WeaveipamError
 from weaveipam.system.log import PlainLog
@@ -239,12 +240,15 @@ def keep_plugins_installed(bin_dir: Path, network: str, log: PlainLog) -> NoRetu
         except (OSError, ConfigError) as error:
             if isinstance(error, FileNotFoundError) and not any(bin_dir.glob("*")):
                 raise Failure(f"{bin_dir} was deleted. Restart the container to mount it again") from None
-            why = f"cannot reinstall a missing CNI plugin: {error}. Delete this node's weaveipam pod"
-            log.update("plugins", LoggedProblem("cni-not-installed", why, level=Level.ERROR))
+            summary = f"cannot reinstall a missing CNI plugin: {error}."
+            step = "Delete this node's weaveipam pod"
+            log.update(
+                "plugins", LoggedProblem("cni-not-installed", summary, steps=(step,), level=Level.ERROR)
+            )
         time.sleep(PLUGINS_S)
 
 
-def explain_unused_conflist(conf_dir: Path) -> str | None:
+def explain_unused_conflist(conf_dir: Path) -> Problem | None:
     """
     Explains why the container runtime ignores our conflist, and how to fix that.
 
@@ -262,11 +266,22 @@ def explain_unused_conflist(conf_dir: Path) -> str | None:
         return None
     if b"weaveipam" in text or b"multus" in text:  # Multus delegates to the next configuration
         return None
-    return (
-        f"the container runtime uses the first CNI configuration file, which is {files[0].name} and not "
-        f"{ours.name}. If pods use that network, migrate them without an outage: set the Helm value "
-        "podNetwork.migration=true, and follow the manual. Otherwise remove that plugin, and run "
-        f"this in the runtime's directory, usually /etc/cni/net.d: mv {files[0].name} {files[0].name}.off"
+    return Problem(
+        CNI_NOT_FIRST,
+        (
+            f"the container runtime uses the first CNI configuration file, which is {files[0].name} and not "
+            f"{ours.name}."
+        ),
+        steps=(
+            (
+                "If pods use that network, migrate them without an outage: set the Helm value "
+                "podNetwork.migration=true, and follow the manual."
+            ),
+            (
+                "Otherwise remove that plugin, and run this in the runtime's directory, usually "
+                f"/etc/cni/net.d: mv {files[0].name} {files[0].name}.off"
+            ),
+        ),
     )
 
 

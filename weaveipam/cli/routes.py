@@ -217,8 +217,8 @@ def _has_successor() -> bool:
 
 def _cni_findings(config: RoutesConfig, conf_dir: Path) -> list[Problem]:
     """Returns a warning if weaveipam provides the pod network, but the runtime uses another configuration."""
-    why = explain_unused_conflist(conf_dir) if config.pod_network else None
-    return [] if why is None else [Problem("cni-not-first", why)]
+    problem = explain_unused_conflist(conf_dir) if config.pod_network else None
+    return [] if problem is None else [problem]
 
 
 def _install(installer: ConflistInstaller, conf_dir: Path, log: PlainLog, mtu: int) -> None:

@@ -56,13 +56,12 @@ class ClusterProblem(Problem):
     @classmethod
     def of(cls, document: Document, nodes: Iterable[str] = ()) -> ClusterProblem:
         """Converts a problem or a Kubernetes finding from the HTTP API."""
-        advice = " ".join(document["steps"]) if "steps" in document else None
         return cls(
             document["kind"],
-            document["detail"],
+            document["summary"],
             document.get("subject", ""),
             tuple(Reference(**cause) for cause in document.get("causes", ())),
-            advice,
+            tuple(document["steps"]),
             pools=tuple(document.get("pools", ())),
             services=tuple(document.get("services", ())),
             pods=tuple(document.get("pods", ())),
@@ -83,7 +82,7 @@ def problem_document(problem: Problem) -> responses.Problem:
         "severity": classify(problem.kind).severity,
         "subject": problem.subject,
         "summary": problem.summary,
-        "steps": problem.steps,
+        "steps": [*problem.steps],
         "causes": [{"kind": kind, "subject": subject} for kind, subject in problem.causes],
         "pools": [*problem.pools],
         "services": [*problem.services],
@@ -167,7 +166,7 @@ def _merge_reports(members: Iterable[responses.MemberReport]) -> Iterator[Cluste
     for report, nodes in groups.values():
         problem = ClusterProblem.of(report, nodes)
         if problem.kind == REQUESTS_REFUSED and nodes[1:]:
-            problem = replace(problem, detail=f"{problem.detail} The count is that of {nodes[0]}.")
+            problem = replace(problem, summary=f"{problem.summary} The count is that of {nodes[0]}.")
         yield problem
 
 
@@ -187,12 +186,12 @@ def _summarize_silent_reports(local_name: str, check: responses.ClusterCheck) ->
         yield replace(reports[local_name], nodes=tuple(reports))
     elif reports and not check["unanswered"]:
         names = short_names(list(reports))
-        detail = (
-            f"Some members do not respond to {names}, although they all respond to this daemon. "
-            f"Run weaveipam members on {names} to see which ones. "
-            "If the problem lasts more than a minute, check the network between those nodes."
+        summary = f"Some members do not respond to {names}, although they all respond to this daemon."
+        steps = (
+            f"Run weaveipam members on {names} to see which ones.",
+            "If the problem lasts more than a minute, check the network between those nodes.",
         )
-        yield ClusterProblem(next(iter(reports.values())).kind, detail, nodes=tuple(reports))
+        yield ClusterProblem(next(iter(reports.values())).kind, summary, steps=steps, nodes=tuple(reports))
 
 
 def silent_problems(
@@ -200,31 +199,32 @@ def silent_problems(
 ) -> list[ClusterProblem]:
     """Returns a problem for each group of silent members with the same advice, unless `others` names them."""
     covered = {name for problem in others if problem.kind == NO_ANSWER for name in problem.nodes}
-    by_advice: dict[str, list[responses.SilentMember]] = {}
+    by_advice: dict[tuple[str, ...], list[responses.SilentMember]] = {}
     for member in unanswered:
         if member["name"] not in covered:
             by_advice.setdefault(_advice(member), []).append(member)
     return [
         ClusterProblem(
             NO_ANSWER,
-            f"No response from {names_of(members)}.{advice}",
+            f"No response from {names_of(members)}.",
+            steps=advice,
             nodes=tuple(dict.fromkeys(member["name"] for member in members)),
         )
         for advice, members in by_advice.items()
     ]
 
 
-def _advice(member: responses.SilentMember) -> str:
-    """Returns the advice about a silent member, with a leading space, or "" if there is none."""
+def _advice(member: responses.SilentMember) -> tuple[str, ...]:
+    """Returns the steps for a silent member."""
     if member["state"] == "alive":
-        return " It is alive, so check its log, and that packets pass to it and back."
+        return ("It is alive, so check its log, and that packets pass to it and back.",)
     if member["state"] == "suspect":
-        return " Check its log."
+        return ("Check its log.",)
     if member["seconds_in_state"] is None:
-        return ""
+        return ()
     # The advice ends with a command, so it gets no final period.
     steps = advice_for([member]).split("; ")
-    return " " + ". ".join(step[0].upper() + step[1:] for step in steps)
+    return tuple(step[0].upper() + step[1:] for step in steps)
 
 
 def _differences(members: Sequence[responses.MemberReport]) -> Iterator[ClusterProblem]:
@@ -257,8 +257,9 @@ def _compare(
         summary = "; ".join(f"{text} on {short_names(nodes)}" for text, nodes in groups)
         yield ClusterProblem(
             f"different-{setting.replace('_', '-').replace('.', '-')}",
-            f"The members differ in {setting}: {summary}. {advice}",
+            f"The members differ in {setting}: {summary}.",
             setting,
+            steps=(advice,),
             nodes=tuple(name for _, others in groups[1:] for name in others),
         )
 
@@ -287,13 +288,15 @@ def _full_pools(
         if (name in managed or pool["size"] == 1) and not (services or pool["unreachable"]):
             continue
         cause = f"Pool {name} has no free IPv{pool['family']} address: {pool['used']} in use"
-        remedy = remedies.get(name, "Add a range to the pool's definition.")
+        steps: tuple[str, ...] = (remedies.get(name, "Add a range to the pool's definition."),)
         if pool["unreachable"]:
             cause += f", and {pool['unreachable']} belong to unreachable members"
         # The controller knows all addresses of Services, so it reports exhaustion only if none is free.
         if pool["unreachable"] and not services:
-            remedy = f"If they have free addresses, bring them back. Otherwise, grow the pool. {remedy}"
+            steps = ("If they have free addresses, bring them back.", "Otherwise, grow the pool.", *steps)
         if services:
             cause += f". These Services are waiting for an address: {short_names(services)}"
         nodes = tuple(node["name"] for node in pool["nodes"])
-        yield ClusterProblem(POOL_FULL, f"{cause}.", name, nodes=nodes, services=services).with_advice(remedy)
+        yield ClusterProblem(
+            POOL_FULL, f"{cause}.", name, steps=steps, pools=(name,), services=services, nodes=nodes
+        )

@@ -29,13 +29,15 @@ HEALTH_PORT = 10256
 OPENSHIFT_HEALTH_PORT = 10255
 """That port on OpenShift. Elsewhere it can be the kubelet's read-only port, which has no `/livez`."""
 NO_STRICT_ARP = (
-    "kube-proxy runs in IPVS mode without strictARP, so every node answers ARP for the addresses of "
-    "Services, and connections break when a client switches nodes. Set ipvs.strictARP to true and "
-    "restart kube-proxy."
+    (
+        "kube-proxy runs in IPVS mode without strictARP, so every node answers ARP for the addresses of "
+        "Services, and connections break when a client switches nodes."
+    ),
+    "Set ipvs.strictARP to true and restart kube-proxy.",
 )
 INSTALL_MODULES = (
-    "weaveipam needs the kernel modules nft_compat and xt_*. On RHEL, Rocky Linux and AlmaLinux 10, install "
-    "them with `dnf install kernel-modules-extra-$(uname -r)`"
+    "weaveipam needs the kernel modules nft_compat and xt_*.",
+    "On RHEL, Rocky Linux and AlmaLinux 10, install them with `dnf install kernel-modules-extra-$(uname -r)`",
 )
 NO_POD_CIDR = (
     "kube-proxy has no pod CIDR, so pods reach the external address of a Service with "
@@ -43,7 +45,7 @@ NO_POD_CIDR = (
 )
 
 
-def how_to_configure_proxy(flag: str, distribution: str = "") -> str:
+def how_to_configure_proxy(flag: str, distribution: str = "") -> tuple[str, ...]:
     """
     Returns instructions for changing a setting of kube-proxy.
 
@@ -58,7 +60,7 @@ def how_to_configure_proxy(flag: str, distribution: str = "") -> str:
     rancher = f"With K3s or RKE2, restart each node's service with --kube-proxy-arg={flag}"
     talos = "With Talos, change the machine configuration, and run talosctl upgrade-k8s"
     known = {"kubeadm": kubeadm, "k3s": rancher, "rke2": rancher, "talos": talos}
-    return known.get(distribution, f"{kubeadm}. {rancher}")
+    return (known[distribution],) if distribution in known else (f"{kubeadm}.", rancher)
 
 
 def declared_enforcer(annotations: dict[str, str]) -> str:

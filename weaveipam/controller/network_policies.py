@@ -40,7 +40,7 @@ async def find_advice(manager: Manager) -> str | None:
         return None
     if declares_other_enforcer(daemons) or await is_enforcer_enabled(manager.cached):
         return None
-    return advice(manager.namespace, migrating=is_migrating(daemons["spec"]["template"]["spec"]))
+    return " ".join(advice(manager.namespace, migrating=is_migrating(daemons["spec"]["template"]["spec"])))
 
 
 async def _setup(controller: Controller, steps: str) -> None:

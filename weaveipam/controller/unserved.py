@@ -88,18 +88,18 @@ def describe(objects: Sequence[Unserved]) -> list[Problem]:
     for (kind, message), names in groups[:FINDINGS_MAX]:
         subject = one_line(f"{kind}{'s' if names[1:] else ''} {listed(names)}", _NAMES_CHARACTERS_MAX)
         verb = "are" if names[1:] else "is"
-        detail = f"{subject} {verb} not ready: {one_line(message, _MESSAGE_CHARACTERS_MAX)}."
-        problems.append(_finding(detail, subject, [(kind, name) for name in names]))
+        summary = f"{subject} {verb} not ready: {one_line(message, _MESSAGE_CHARACTERS_MAX)}."
+        problems.append(_finding(summary, subject, [(kind, name) for name in names]))
     if rest := [(kind, name) for (kind, _), names in groups[FINDINGS_MAX:] for name in names]:
         subject = one_line(listed([*map(" ".join, rest)]), _MESSAGE_CHARACTERS_MAX)
-        detail = f"More objects are not ready: {subject}. Run kubectl describe to see the reasons."
-        problems.append(_finding(detail, "", rest))
+        summary = f"More objects are not ready: {subject}. Run kubectl describe to see the reasons."
+        problems.append(_finding(summary, "", rest))
     return problems
 
 
-def _finding(detail: str, subject: str, objects: Sequence[tuple[str, str]]) -> Problem:
+def _finding(summary: str, subject: str, objects: Sequence[tuple[str, str]]) -> Problem:
     """Returns the finding about some objects, each given by its kind and name."""
     pools = [name for kind, name in objects if kind == POOLS.name]
     pools += [pool_name_of_nad(*name.partition("/")[::2]) for kind, name in objects if kind == NADS.name]
     services = tuple(name for kind, name in objects if kind == SERVICES.name)[:CONCERNED_MAX]
-    return Problem(OBJECT_UNSERVED, detail, subject, pools=tuple(pools[:CONCERNED_MAX]), services=services)
+    return Problem(OBJECT_UNSERVED, summary, subject, pools=tuple(pools[:CONCERNED_MAX]), services=services)

@@ -39,10 +39,13 @@ POLL_S = 0.1
 """Seconds between two checks while the daemon waits for its key."""
 
 _ENCRYPTION_STEPS = (
-    "When all daemons run this release, create a key with `(umask 077; weaveipam keyring generate > "
-    "new.key)`. Run `weaveipam keyring add < new.key` on every host, which prints the key's ID. "
-    "Then run `weaveipam keyring use ID` on every host, and finally `weaveipam keyring remove plain`. "
-    "Nothing needs a restart."
+    (
+        "When all daemons run this release, create a key with `(umask 077; weaveipam keyring generate > "
+        "new.key)`."
+    ),
+    "Run `weaveipam keyring add < new.key` on every host, which prints the key's ID.",
+    "Then run `weaveipam keyring use ID` on every host, and finally `weaveipam keyring remove plain`.",
+    "Nothing needs a restart.",
 )
 
 
@@ -121,11 +124,12 @@ class FileKeys:
             host = node.undecrypted_from.host
             return (
                 f"waiting for the cluster's encryption key, because a daemon at {host} is contacting this "
-                f"one. {self._steps(host)}"
+                f"one. {' '.join(self._steps(host))}"
             )
         elif self._is_member or not config.forms_alone(node.endpoint):
             others = (endpoint.host for endpoint in config.join if endpoint != node.endpoint)
-            return f"waiting for the cluster's encryption key. {self._steps(next(others, 'MEMBER'))}"
+            steps = self._steps(next(others, "MEMBER"))
+            return " ".join(("waiting for the cluster's encryption key.", *steps))
         elif node.is_listening:
             return ""
         else:
@@ -134,14 +138,17 @@ class FileKeys:
                 self._report(Report.info("key-created", file=str(self._file.path)))
         return f"waiting for a usable key: {response.detail}" if isinstance(response, Refusal) else ""
 
-    def _steps(self, host: str) -> str:
+    def _steps(self, host: str) -> tuple[str, ...]:
         """Returns the commands that provide the key. `host` is a host that may have it."""
         path = shlex.quote(str(self._file.path.absolute()))
         source = shlex.quote(f"[{host}]" if ":" in host else host)
         return (
-            f"Copy it from a member with `scp -p {source}:{path} {path}`. For a new cluster, first create it "
-            f"on one host with `(umask 077; weaveipam keyring generate > {path})`. If the cluster has no "
-            f"key, run `(umask 077; echo plain > {path})`"
+            f"Copy it from a member with `scp -p {source}:{path} {path}`.",
+            (
+                "For a new cluster, first create it on one host with `(umask 077; weaveipam keyring generate "
+                f"> {path})`."
+            ),
+            f"If the cluster has no key, run `(umask 077; echo plain > {path})`.",
         )
 
     def problems(self) -> Iterator[Problem]:
@@ -149,13 +156,19 @@ class FileKeys:
         if self.ring is None:
             if self._is_member:
                 summary = f"The key file {self._file.path} is missing, so this daemon cannot reach its peers"
-                yield Problem(KEY_MISSING, summary).with_advice(f"{self._steps('MEMBER')}.")
+                yield Problem(KEY_MISSING, summary, steps=self._steps("MEMBER"))
         elif self.ring == UNSEALED:
             if self._predates_keys and not self._file.path.exists():
-                yield Problem(GOSSIP_UNENCRYPTED, UNENCRYPTED).with_advice(_ENCRYPTION_STEPS)
+                yield Problem(GOSSIP_UNENCRYPTED, UNENCRYPTED, steps=_ENCRYPTION_STEPS)
         elif PLAIN in self.ring.keys:
             key = next(key for key in self.ring.keys if key != PLAIN)
-            yield Problem(GOSSIP_UNENCRYPTED, UNENCRYPTED).with_advice(
-                f"When every host has key {key.id}, run `weaveipam keyring use {key.id}` on every host, and "
-                "then `weaveipam keyring remove plain`."
+            yield Problem(
+                GOSSIP_UNENCRYPTED,
+                UNENCRYPTED,
+                steps=(
+                    (
+                        f"When every host has key {key.id}, run `weaveipam keyring use {key.id}` on every "
+                        "host, and then `weaveipam keyring remove plain`."
+                    ),
+                ),
             )

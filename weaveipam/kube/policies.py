@@ -36,16 +36,22 @@ def enables_k3s_enforcer(node: Object) -> bool:
     return flags is not None and not is_true(flags.get("disable-network-policy", [""])[-1])
 
 
-def advice(namespace: str, *, migrating: bool) -> str:
+def advice(namespace: str, *, migrating: bool) -> tuple[str, ...]:
     """Returns instructions for resolving the warnings. `namespace` is the DaemonSet's namespace."""
-    when = ""
+    when: tuple[str, ...] = ()
     if migrating:
         when = (
-            ". Do it now if the old pod network enforces policies. If it does not, as with Flannel, finish "
-            "the migration first, because policies deny clients on the other network"
+            "Do it now if the old pod network enforces policies.",
+            (
+                "If it does not, as with Flannel, finish the migration first, because policies deny clients "
+                "on the other network."
+            ),
         )
     return (
-        f"Set the Helm value networkPolicy.enabled=true, or add the Kustomize component network-policy"
-        f"{when}. If another program enforces them, run: "
-        f"kubectl -n {namespace} annotate --overwrite daemonset {DAEMON_SET} {ENFORCED_BY}=PROGRAM"
+        "Set the Helm value networkPolicy.enabled=true, or add the Kustomize component network-policy.",
+        *when,
+        (
+            "If another program enforces them, run: "
+            f"kubectl -n {namespace} annotate --overwrite daemonset {DAEMON_SET} {ENFORCED_BY}=PROGRAM"
+        ),
     )

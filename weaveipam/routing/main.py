@@ -261,10 +261,11 @@ class RoutesLoop:
         try:
             outcome = host.reconcile(view, self._tunnel_addresses.addresses, why)
         except OSError as error:
-            advice = ". The process needs the capability NET_ADMIN" if error.errno == errno.EPERM else ""
-            message = f"the kernel rejected a change: {error.strerror}{advice}"
-            self._log.update("kernel", LoggedProblem("kernel-refused", message, level=Level.ERROR))
-            self._state.publish(State(ready=False, detail=message))
+            steps = ("The process needs the capability NET_ADMIN",) if error.errno == errno.EPERM else ()
+            summary = f"the kernel rejected a change: {error.strerror}"
+            problem = LoggedProblem("kernel-refused", summary, steps=steps, level=Level.ERROR)
+            self._log.update("kernel", problem)
+            self._state.publish(State(ready=False, detail=problem.detail))
             return
         self._log.update("kernel", None)
         if outcome != self._outcome:

@@ -70,10 +70,10 @@ class Supervisor:
 
     def problems(self) -> list[Problem]:
         """Returns a finding for each task that keeps failing."""
-        advice = "This is a bug. Run `weaveipam support-bundle` on that node, and report it."
+        advice = ("This is a bug.", "Run `weaveipam support-bundle` on that node, and report it.")
         return [
-            Problem("task-failing", f"The task '{name}' keeps failing with {streak.error}", name).with_advice(
-                advice
+            Problem(
+                "task-failing", f"The task '{name}' keeps failing with {streak.error}", name, steps=advice
             )
             for name, streak in sorted(self._streaks.items())
             if streak.length >= FAILURES_MAX and self._is_recent(streak)

@@ -8,6 +8,8 @@ from typing import Any, get_args, get_origin, get_type_hints
 
 from weaveipam.core.protocol.codec import _MESSAGES
 from weaveipam.core.protocol.fields import encoded_fields
+from weaveipam.core.protocol.findings import Problem
+from weaveipam.core.protocol.packed_problem import PackedProblem
 
 SHAPES = "876bed4d399fa907"
 """
@@ -20,6 +22,8 @@ docs/design/compatibility.md.
 
 def shape(hint: Any) -> str:
     """How a value of a type is encoded. Names of classes and fields do not matter."""
+    if hint is Problem:
+        return shape(PackedProblem)
     arguments = ", ".join(shape(argument) for argument in get_args(hint))
     if arguments:
         # Before Python 3.14, a union has one of two names.

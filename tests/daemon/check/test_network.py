@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
@@ -46,12 +47,21 @@ async def inspected(api: Path, *, on_kubernetes: bool = False) -> NodeNetwork:
 async def test_the_findings_of_the_process_reach_the_node(tmp_path: Path) -> None:
     """The routes process is told the depth of the inspection, and its findings reach the node."""
 
-    def answer(request: Any) -> dict[str, object]:
+    def answer(request: Any) -> dict[str, object]:  # COMPAT(0.13.0, running)
         return {"findings": [["a-kind", request["depth"]]], "settings": [], "addresses": [], "probes": []}
 
     serve(str(tmp_path / "api.sock"), answer)
 
     assert NodeNetwork(True, (Problem("a-kind", "host"),)) == await inspected(tmp_path / "api.sock")
+
+
+async def test_a_finding_of_the_process_keeps_its_parts(tmp_path: Path) -> None:
+    """The summary, the steps and what a finding concerns reach the node as the routes process states them."""
+    problem = Problem("a-kind", "One. Two.", "p", steps=("Three. Four.", "Five"), pools=("p",))
+    document = {"problems": [asdict(problem)], "settings": [], "addresses": [], "probes": []}
+    serve(str(tmp_path / "api.sock"), lambda _: document)
+
+    assert NodeNetwork(True, (problem,)) == await inspected(tmp_path / "api.sock")
 
 
 async def test_a_process_that_has_ended_is_a_finding_until_it_is_removed(tmp_path: Path) -> None:

@@ -24,7 +24,7 @@ def test_a_finding_lasts_until_it_is_cleared() -> None:
 
     log.update("forwarding", None)
     log.update_all("pool", {"b": overlap("b")})
-    assert [Problem("pool-overlaps", "pool b: move it", "b")] == findings_of(log.problems())
+    assert [Problem("pool-overlaps", "pool b: move it", "b", pools=("b",))] == findings_of(log.problems())
 
 
 def test_a_finding_is_logged_once_under_its_kind() -> None:

@@ -73,8 +73,11 @@ def find_duplicate_ips(
 def duplicate_ip_problem(uses: Sequence[RangeUse]) -> ClusterProblem:
     """Returns the `in-use-twice` problem for a pair from `find_duplicate_ips`."""
     users = " and ".join(f"{use.key} on {use.node}" for use in uses)
-    detail = f"{uses[-1].range} is in use twice: by {users}. {DUPLICATE_ADVICE}"
-    return ClusterProblem("in-use-twice", detail, uses[-1].range, nodes=tuple(use.node for use in uses))
+    address, nodes = uses[-1].range, tuple(use.node for use in uses)
+    summary = f"{address} is in use twice: by {users}"
+    return ClusterProblem(
+        "in-use-twice", summary, address, steps=DUPLICATE_ADVICE, addresses=(address,), nodes=nodes
+    )
 
 
 def _uses(allocation: responses.Allocation) -> Iterator[RangeUse]:

@@ -8,6 +8,7 @@ means that the packet was lost.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, TypedDict
 
 from weaveipam.cli.output import Table
@@ -41,9 +42,11 @@ _STATES = {
     "unfinished": "did not finish in time",
 }
 """Why a node sent no probes, by the `probing` field of its report."""
-_NO_ROUTES = (
-    "weaveipam routes is not running, so the node is untested. Start it, or omit --wait if the node needs no "
-    "routes."
+_KIND = "not-probed"
+_NO_ROUTES = ClusterProblem(
+    _KIND,
+    "weaveipam routes is not running, so the node is untested.",
+    steps=("Start it, or omit --wait if the node needs no routes.",),
 )
 
 
@@ -72,20 +75,26 @@ def probe_problems(response: responses.ClusterCheck, *, need_all: bool = False) 
     are about to start it.
     """
     probing_nodes = {member["name"] for member in response["members"] if member["probing"] == "done"}
-    nodes: dict[str, dict[str, None]] = {}
+    nodes: dict[ClusterProblem, dict[str, None]] = {}
     for member in response["members"]:
         reasons = [
-            probe["skipped"]
+            ClusterProblem(_KIND, probe["skipped"])
             for probe in member["probes"]
             if probe["skipped"] and probe["to"] in probing_nodes
         ]
         if member["probing"] == "unfinished":
-            reasons = ["The probes did not finish in time. Check the log of weaveipam routes, and try again."]
+            reasons = [
+                ClusterProblem(
+                    _KIND,
+                    "The probes did not finish in time.",
+                    steps=("Check the log of weaveipam routes, and try again.",),
+                )
+            ]
         if member["probing"] == "no-routes" and need_all and len(response["members"]) > 1:
             reasons = [_NO_ROUTES]
-        for why in reasons:
-            nodes.setdefault(why, {})[member["name"]] = None
-    return (ClusterProblem("not-probed", why, nodes=tuple(senders)) for why, senders in nodes.items())
+        for problem in reasons:
+            nodes.setdefault(problem, {})[member["name"]] = None
+    return (replace(problem, nodes=tuple(senders)) for problem, senders in nodes.items())
 
 
 def probe_tables(document: NetworkDocument) -> list[Table]:

@@ -92,13 +92,13 @@ class Problem(TypedDict):
     causes: list[FindingReference]
     """The findings that would explain this one. It is omitted while one of them is reported."""
     pools: list[str]
-    """The pools that it concerns, besides its `subject`."""
+    """The pools that it concerns."""
     services: list[str]
     """The Services that it concerns, as `NAMESPACE/NAME`."""
     pods: list[str]
     """The pods that it concerns, as `NAMESPACE/NAME`."""
     addresses: list[str]
-    """The addresses that it concerns, besides its `subject`."""
+    """The addresses that it concerns."""
     detail: str
     """A human-readable description of the problem and its fix."""
 

@@ -86,12 +86,15 @@ def quorum_problems(quorum: Quorum, membership: MembershipView) -> list[Problem]
         return []
     total = len(quorum.reachable) + len(quorum.unreachable)
     names = listed([display_name(peer, membership) for peer in quorum.unreachable])
-    detail = (
+    summary = (
         f"The quorum is lost ({len(quorum.reachable)} of {total} electors reachable), so pools cannot be "
-        f"changed and new nodes cannot join. Bring the unreachable electors back online: {names}. "
-        "If that is impossible, follow the advice about the unresponsive members"
+        "changed and new nodes cannot join."
     )
-    return [Problem("no-quorum", detail)]
+    steps = (
+        f"Bring the unreachable electors back online: {names}.",
+        "If that is impossible, follow the advice about the unresponsive members",
+    )
+    return [Problem("no-quorum", summary, steps=steps)]
 
 
 def ask_for_survivors(known: Collection[str]) -> str:
@@ -224,8 +227,8 @@ class RemovalAdvisor:
         else:
             effect = "Removals may be blocked" if self.state.config.by_majority else "Decisions are blocked"
         sentences = [cause, f"{effect} meanwhile", *self._list_steps(down, earlier)]
-        detail = ". ".join(text[0].upper() + text[1:] for text in sentences)
-        return [Problem(OWNER_AWAY if owned else LEFT_OVER, detail)]
+        summary, *steps = (text[0].upper() + text[1:] for text in sentences)
+        return [Problem(OWNER_AWAY if owned else LEFT_OVER, summary, steps=tuple(steps))]
 
     def _list_steps(self, down: Collection[Peer], earlier: Collection[Peer]) -> list[str]:
         """Returns the sentences of a problem that say what to do."""

@@ -25,7 +25,7 @@ from weaveipam.core.node.join import Joiner
 from weaveipam.core.node.splits import Splits
 from weaveipam.core.node.startup import Startup
 from weaveipam.core.protocol.decisions import REMOVED_MAX, RingRanges
-from weaveipam.core.protocol.findings import DISK_UNCONFIRMED, NOT_READY, Problem, without_symptoms
+from weaveipam.core.protocol.findings import NOT_READY, Problem, without_symptoms
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Query, Reason, Refusal, Response
 from weaveipam.core.protocol.requests.allocation import GetAllocations, Lookup, LookupResult
@@ -63,7 +63,7 @@ from weaveipam.core.requests.allocation_list import AllocationLister
 from weaveipam.core.requests.routing import Routing
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.audit import audit, pod_problems, unreachable_owners
-from weaveipam.core.state.boot import why_unconfirmed
+from weaveipam.core.state.boot import unconfirmed_problem
 from weaveipam.core.state.membership_view import display_name, reachable, with_advice
 from weaveipam.core.transfer.conflicts import all_conflicts, conflict_problems
 
@@ -215,22 +215,23 @@ class Queries:
 
     def not_ready(self, now: float) -> Refusal:
         """Returns the `Refusal` for a request that arrives before this daemon can serve or vote."""
-        return Refusal(Reason.NOT_READY, self._state(now)[1] or self._why_no_vote(now))
+        return Refusal(Reason.NOT_READY, self._state(now)[1] or self._not_voting(now).detail)
 
-    def _why_no_vote(self, now: float) -> str:
+    def _not_voting(self, now: float) -> Problem:
         """Explains why a serving daemon does not take part in decisions yet, and what the operator can do."""
         rollback, members = self._manager.rollback, self._gossip.members
         names = listed([display_name(peer, members) for peer in sorted(rollback.unheard)])
-        why = (
+        summary = (
             f"{self._me.name} takes no part in decisions for {max(0.0, rollback.doubt_until - now):.0f} s "
             f"more, because it cannot tell whether its disk has all its votes until {names} responds"
         )
         restart = f"restart {self._me.name} with --sync-wait 5 if its disk was not restored"
         if not any(is_earlier(peer, members) for peer in rollback.unheard):
-            return f"{why}. Run weaveipam check on {names}, or {restart}"
-        why = f"{why}. An earlier identity never responds, so wait, or {restart}"
-        advice = self.advice(rollback.unheard)
-        return f"{why}. Alternatively, {advice}" if advice else why
+            return Problem("not-voting", summary, steps=(f"Run weaveipam check on {names}, or {restart}",))
+        steps = [f"An earlier identity never responds, so wait, or {restart}"]
+        if advice := self.advice(rollback.unheard):
+            steps.append(f"Alternatively, {advice}")
+        return Problem("not-voting", summary, steps=tuple(steps))
 
     def advice(self, subjects: Collection[Peer]) -> str:
         """Returns advice for an operator about unresponsive members, or "" if all in `subjects` respond."""
@@ -411,7 +412,7 @@ class Queries:
             problems += quorum_problems(self._decisions.proposer.attendance.quorum(), self._gossip.members)
             problems += self._advisor().problems(unreachable_owners(self._local, self._reachable()))
         if state == "ready" and not self._local.readiness.voting:
-            problems.append(Problem("not-voting", self._why_no_vote(now)))
+            problems.append(self._not_voting(now))
         problems += (*audit(self._local, page, only), *self._known_problems(now))
         return Check(tuple(without_symptoms(problems, problems)))
 
@@ -419,7 +420,7 @@ class Queries:
         """Returns the problems that the components and the daemon have already detected."""
         is_unconfirmed = self._local.readiness.is_unconfirmed
         return (
-            *([Problem(DISK_UNCONFIRMED, why_unconfirmed(self._me.name))] if is_unconfirmed else ()),
+            *([unconfirmed_problem(self._me.name)] if is_unconfirmed else ()),
             *self._splits.problems(now),
             *pod_problems(self._local),
             *self._manager.replicator.backlog.problems(now, is_alone=self._is_alone),

@@ -53,8 +53,8 @@ class Splits:
         self._compare_at = -math.inf
         self._reported: tuple[int, int] | None = None
         """The decision number and digest of the losing configuration in the last reported split."""
-        self._detail = ""
-        """The description of the last split, which `check` reports until `_report_until`."""
+        self._findings: list[Problem] = []
+        """The finding about the last split, which `check` reports until `_report_until`."""
         self._report_until = -math.inf
 
     @property
@@ -69,7 +69,7 @@ class Splits:
 
     def problems(self, now: float) -> list[Problem]:
         """Returns the last split as a problem, for `REPORT_DURATION_S` seconds after it was detected."""
-        return [Problem("decisions-split", self._detail)] if now < self._report_until else []
+        return [*self._findings] if now < self._report_until else []
 
     # Sending
 
@@ -173,13 +173,21 @@ class Splits:
         if loser == self._reported:
             return []
         self._reported, self._report_until = loser, now + REPORT_DURATION_S
-        self._detail = (
-            f"{header.sender.name} and {self._local.me.name} had different results of decision {loser[0]}, "
-            f"because the disk of an elector was restored. {outcome}. Review the output of weaveipam pools, "
-            "and repeat the changes that are missing. Then run weaveipam check --all"
+        problem = Problem(
+            "decisions-split",
+            (
+                f"{header.sender.name} and {self._local.me.name} had different results of decision "
+                f"{loser[0]}, because the disk of an elector was restored."
+            ),
+            steps=(
+                f"{outcome}.",
+                "Review the output of weaveipam pools, and repeat the changes that are missing.",
+                "Then run weaveipam check --all",
+            ),
         )
+        self._findings = [problem]
         return [
-            Report.error("decisions-split", number=loser[0], peer=str(header.sender), detail=self._detail)
+            Report.error("decisions-split", number=loser[0], peer=str(header.sender), detail=problem.detail)
         ]
 
 

@@ -20,8 +20,9 @@ from typing import Annotated, Any, NamedTuple, Union, cast, get_args, get_origin
 
 from ring.limits import Address, Between
 from ring.ring import Peer, Run, Token
-from weaveipam.core.protocol import pool_labels, runs, sharing, values
+from weaveipam.core.protocol import packed_problem, pool_labels, runs, sharing, values
 from weaveipam.core.protocol.field_flags import Flag
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.messages import membership
 from weaveipam.core.protocol.packing import ENTRIES_MAX, PackedArray, pack_entries
 
@@ -409,6 +410,9 @@ def bulky_path(hint: Any) -> tuple[int, ...]:
 @cache
 def codec_of(cls: type, style: Style = FULL) -> Codec:
     """Returns the codec for a dataclass or named tuple."""
+    if cls is Problem:
+        encode, decode, _ = _fields_codec(packed_problem.PackedProblem, style)
+        return Codec(lambda it: encode(_packed(it)), lambda raw: packed_problem.unpack(decode(raw)))
     codec = _fields_codec(cls, style)
     if cls is values.Pool:
         encode, decode, _ = codec
@@ -417,7 +421,9 @@ def codec_of(cls: type, style: Style = FULL) -> Codec:
 
 
 def _packed(value: object) -> object:
-    """Packs a pool. Any other value is returned unchanged, so that the codec rejects it."""
+    """Packs a pool or a finding. Any other value is returned unchanged, so that the codec rejects it."""
+    if type(value) is Problem:
+        return packed_problem.pack(value)
     return pool_labels.pack(value) if type(value) is values.Pool else value
 
 

@@ -8,12 +8,9 @@ is omitted if one of them is reported too.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
-from typing import NamedTuple, Self, TypeVar
-
-from weaveipam.core.protocol.field_flags import Sentence
+from dataclasses import dataclass
+from typing import NamedTuple, TypeVar
 
 CNI_NOT_FIRST = "cni-not-first"
 NO_ANSWER, NOT_READY, POOL_FULL = "no-answer", "not-ready", "pool-full"
@@ -46,9 +43,6 @@ FINDINGS_MAX = 5
 CONCERNED_MAX = 200
 """The most names in each field of a finding that another process reports."""
 
-_SENTENCE = re.compile(r"(?=\S)(?:`[^`]*`|.)+?(?:(?<=[^.][.?])(?=\s)|$)", re.MULTILINE)
-"""Matches a sentence, which ends at a line break, or at `.` or `?` before a space and outside backticks."""
-
 
 class Reference(NamedTuple):
     """Refers to the findings of a kind, or only to those with a particular subject."""
@@ -60,7 +54,7 @@ class Reference(NamedTuple):
 @dataclass(frozen=True, slots=True)
 class Problem:
     """
-    A finding that needs attention. Every process creates its findings as `Problem(kind, detail)`.
+    A finding that needs attention. Every process creates it as `Problem(kind, summary, steps=...)`.
 
     Two subclasses add optional fields: `ClusterProblem` lists the affected nodes, and
     `LoggedProblem` controls the log line of `weaveipam routes`.
@@ -68,48 +62,38 @@ class Problem:
 
     kind: str
     """A stable kebab-case name."""
-    detail: Sentence
-    """What is wrong, followed by what to do."""
+    summary: str
+    """What is wrong. It can quote a user's text, which a step must not, because steps are shown as advice."""
     subject: str = ""
     """What the finding is about, such as a pool, an address or an object. Empty if it needs no subject."""
     causes: tuple[Reference, ...] = ()
     """The findings that would explain this one."""
-    advice: str | None = None
-    """
-    The end of `detail` that says what to do. By default, that is everything after the first sentence.
-
-    Set it with `with_advice` if `detail` quotes a user's text, which must not be presented as advice.
-    """
+    steps: tuple[str, ...] = ()
+    """Explanations and remedies, which views list one by one. Backticks mark commands."""
     pools: tuple[str, ...] = ()
-    """The pools that the finding concerns, besides its `subject`. Views select findings by these fields."""
+    """The pools that the finding concerns, even its `subject`. Views select findings by these fields."""
     services: tuple[str, ...] = ()
     """The Services that it concerns, each as `NAMESPACE/NAME`."""
     pods: tuple[str, ...] = ()
     """The pods that it concerns, each as `NAMESPACE/NAME`."""
     addresses: tuple[str, ...] = ()
 
-    def with_advice(self, advice: str) -> Self:
-        """
-        Returns the finding with `advice` appended to its `detail`, all of which becomes the summary.
-
-        Backticks mark commands in `advice`, so only the summary may quote a user's text.
-
-        >>> Problem("pool-full", "Pool a is full").with_advice("Widen it.").detail
-        'Pool a is full. Widen it.'
-        """
-        return replace(self, detail=f"{self.detail.removesuffix('.')}. {advice}", advice=advice)
+    def __post_init__(self) -> None:
+        """Ends each part with a full stop, except for the last, which can end with a command."""
+        *parts, last = self.summary, *self.steps
+        summary, *steps = *(it if it.endswith((".", "?")) else f"{it}." for it in parts), last
+        object.__setattr__(self, "summary", summary)
+        object.__setattr__(self, "steps", tuple(steps))
 
     @property
-    def summary(self) -> str:
-        """The part of `detail` that says what is wrong."""
-        if self.advice is None:
-            return next(iter(_SENTENCE.findall(self.detail)), "")
-        return self.detail.removesuffix(self.advice).rstrip()
+    def detail(self) -> str:
+        """
+        The summary and the steps as one text.
 
-    @property
-    def steps(self) -> list[str]:
-        """The rest of `detail`, with one explanation or step per entry."""
-        return _SENTENCE.findall(self.detail)[1:] if self.advice is None else _SENTENCE.findall(self.advice)
+        >>> Problem("pool-full", "Pool a is full", steps=("Widen it",)).detail
+        'Pool a is full. Widen it'
+        """
+        return " ".join((self.summary, *self.steps))
 
 
 _Finding = TypeVar("_Finding", bound=Problem)

@@ -29,8 +29,8 @@ RELEASE_ADVICE = ", or release unused addresses"
 USED_ELSEWHERE_ADVICE = "Delete those containers first"
 UPGRADE_ADVICE = "upgrade the older daemons, and do not remove them, because their pods are still running"
 DUPLICATE_ADVICE = (
-    "Recreate one of the two pods, or give one of the machines another address. Release a key only after its "
-    "holder has stopped using the address"
+    "Recreate one of the two pods, or give one of the machines another address.",
+    "Release a key only after its holder has stopped using the address",
 )
 
 

@@ -67,15 +67,20 @@ class Backlog:
         if not keys:
             return []
         key_list = listed(keys[:SHOWN_MAX]) + (" and others" if len(keys) > SHOWN_MAX else "")
-        detail = (
+        summary = (
             f"no other daemon has confirmed a replica of {len(keys):,} durable allocations or sticky names "
-            f"({key_list}), so they may be lost with the disk of {self._local.me.name}. Replication needs a "
-            "majority of the electors, or the other node in a cluster of two. Make sure that those daemons "
-            "are reachable and upgraded"
+            f"({key_list}), so they may be lost with the disk of {self._local.me.name}"
+        )
+        steps: tuple[str, ...] = (
+            "Replication needs a majority of the electors, or the other node in a cluster of two.",
+            "Make sure that those daemons are reachable and upgraded",
         )
         if self.is_limited:
-            detail += (
-                f". A daemon replicates at most {self._local.settings.names_max:,} durable allocations "
-                "without a name, and this one has more. Allocate at other nodes, or release unused ones"
+            steps += (
+                (
+                    f"A daemon replicates at most {self._local.settings.names_max:,} durable allocations "
+                    "without a name, and this one has more."
+                ),
+                "Allocate at other nodes, or release unused ones",
             )
-        return [Problem("unreplicated", detail)]
+        return [Problem("unreplicated", summary, steps=steps)]

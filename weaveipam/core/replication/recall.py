@@ -46,7 +46,7 @@ from weaveipam.core.replication.record_fetch import PAUSE_MAX, RecordFetch, Send
 from weaveipam.core.replication.replica_set import ReplicaSet
 from weaveipam.core.retry import Retry
 from weaveipam.core.rules import RULES
-from weaveipam.core.state.boot import why_unconfirmed
+from weaveipam.core.state.boot import unconfirmed_problem
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, display_name
 from weaveipam.core.state.name_store import NameList, Place, names_in_use
@@ -227,7 +227,7 @@ class Recall:
     def _why_untrusted(self, consequence: str) -> str:
         """Explains that the daemon is starting, with a `consequence`, or that its disk is unconfirmed."""
         if self._local.readiness.is_unconfirmed:
-            return why_unconfirmed(self._local.me.name)
+            return unconfirmed_problem(self._local.me.name).detail
         return f"{self._local.me.name} is still starting, and {consequence}. Try again."
 
     def _is_listed(self, place: Place) -> bool:

@@ -27,7 +27,7 @@ from weaveipam.core.requests.explain import (
 from weaveipam.core.requests.node_block_limits import NodeBlockLimits
 from weaveipam.core.requests.replies import Replies
 from weaveipam.core.requests.resolve import AddressQuery
-from weaveipam.core.state.boot import why_unconfirmed
+from weaveipam.core.state.boot import unconfirmed_problem
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.sticky_names import is_name_address, lacks_name_pool, name_place
 from weaveipam.core.transfer.search import Searches
@@ -95,7 +95,8 @@ class Shortage:
         """Returns the `Refusal` for a request that has timed out. `search` is the one that it waited for."""
         if self._local.readiness.is_unconfirmed:
             return Refusal(
-                Reason.NOT_READY, why_unconfirmed(self._local.me.name, waiting.why_not_from_reserve)
+                Reason.NOT_READY,
+                unconfirmed_problem(self._local.me.name, waiting.why_not_from_reserve).detail,
             )
         query, ready = waiting.query, self._local.readiness.serving and self._local.readiness.admitted
         holder = None if query is None else self.holder_of_name(query.pool_slice.ring, query.within)

@@ -42,7 +42,7 @@ def audit(
         domain = union(local.pools.domain(ring))
         ring_violations = violations(local.rings[ring], domain)
         problems += [
-            Problem("ring-unsound", f"ring {ring}: {violation}. This is a bug: {REPORT_BUG}")
+            Problem("ring-unsound", f"ring {ring}: {violation}.", steps=(f"This is a bug: {REPORT_BUG}",))
             for violation in ring_violations
         ]
     for pool_slice in chain(*map(local.pools.slices_of, pools)):
@@ -63,38 +63,40 @@ def pod_problems(local: LocalState) -> list[Problem]:
         ]
         if not orphans:
             continue
-        detail = (
-            f"the pods with these addresses seem to be gone: {listed(orphans)}. If no container uses an "
-            f"address, release it: weaveipam release --node {local.me.name} --address {orphans[0]}"
+        option = "" if network == DEFAULT_NETWORK else f" --network {network}"
+        summary = f"the pods with these addresses seem to be gone: {listed(orphans)}."
+        step = (
+            f"If no container uses an address, release it: weaveipam release --node {local.me.name} "
+            f"--address {orphans[0]}{option}"
         )
-        if network != DEFAULT_NETWORK:
-            detail += f" --network {network}"
-        problems.append(Problem("pod-gone", detail, addresses=tuple(orphans[:CONCERNED_MAX])))
+        problems.append(Problem("pod-gone", summary, steps=(step,), addresses=tuple(orphans[:CONCERNED_MAX])))
     if local.vanished.unallocated:
         pods = [
             f"{pod} ({address}{', also of ' if holder else ''}{holder})"
             for pod, address, holder in local.vanished.unallocated
         ]
-        detail = (
-            f"these pods use addresses that are not allocated to them: {listed(pods)}. Other pods can get "
-            f"the same addresses, which makes duplicate IPs. {_advise_on_unallocated(local)}"
+        summary = f"these pods use addresses that are not allocated to them: {listed(pods)}."
+        steps = (
+            "Other pods can get the same addresses, which makes duplicate IPs.",
+            *_advise_on_unallocated(local),
         )
         names, addresses, _ = zip(*local.vanished.unallocated[:CONCERNED_MAX], strict=True)
-        unallocated = Problem("pod-unallocated", detail, pods=names, addresses=addresses)
+        unallocated = Problem("pod-unallocated", summary, steps=steps, pods=names, addresses=addresses)
         problems.append(unallocated)
         duplicate = replace(unallocated, kind="duplicate-ip", causes=(Reference(unallocated.kind),))
         problems += (duplicate for pod in local.vanished.unallocated if pod.holder)
     return problems
 
 
-def _advise_on_unallocated(local: LocalState) -> str:
+def _advise_on_unallocated(local: LocalState) -> tuple[str, ...]:
     """Returns the advice for pods without an allocation, which begins with the cause if that persists."""
     cause = next((it for it in local.inspections.network.findings if it.kind == CNI_NOT_FIRST), None)
     if cause is None:
-        return "Delete these pods: they get other addresses when they are created again"
+        return ("Delete these pods: they get other addresses when they are created again",)
     return (
-        f"Fix the cause first, because new pods on this node get such addresses too: {cause.detail}. "
-        "Only then delete these pods"
+        f"Fix the cause first, because new pods on this node get such addresses too: {cause.summary}",
+        *cause.steps,
+        "Only then delete these pods",
     )
 
 
@@ -103,13 +105,19 @@ def _unconfirmed_problems(local: LocalState) -> list[Problem]:
     keys = sorted(each.key for each in local.allocations.with_labels([UNCONFIRMED], None) if each.durable)
     if not keys:
         return []
-    detail = (
+    summary = (
         f"these durable keys date from before {local.me.name} was restored, reinstalled or removed, and may "
-        f"have been released since: {listed(keys)}. They keep their addresses. Repeat the request of each "
-        "key that is in use, and release a key only if no machine has its address. All of them have the "
-        f"label {UNCONFIRMED[0]} in weaveipam allocations -o json"
+        f"have been released since: {listed(keys)}."
     )
-    return [Problem("allocation-unconfirmed", detail)]
+    steps = (
+        "They keep their addresses.",
+        (
+            "Repeat the request of each key that is in use, and release a key only if no machine has its "
+            "address."
+        ),
+        f"All of them have the label {UNCONFIRMED[0]} in weaveipam allocations -o json",
+    )
+    return [Problem("allocation-unconfirmed", summary, steps=steps)]
 
 
 def unreachable_owners(local: LocalState, reachable: Collection[Peer]) -> dict[Peer, int]:
@@ -135,12 +143,15 @@ def _hold_problems(pool: Pool) -> list[Problem]:
     on_hold = [format_range(part.family, addresses) for part in pool.ranges for addresses in held_in(part)]
     if not on_hold:
         return []
-    detail = (
+    summary = (
         f"pool {pool.name} holds {listed(on_hold)} for a restore that has not finished, so no client can get "
-        "these addresses. Unless the restore is still running, repeat weaveipam backup restore. Abandon it "
-        f"only if no machine uses these addresses: weaveipam pool change {pool.name} --clear hold"
+        "these addresses."
     )
-    return [Problem("restore-unfinished", detail, pool.name)]
+    steps = (
+        "Unless the restore is still running, repeat weaveipam backup restore.",
+        f"Abandon it only if no machine uses these addresses: weaveipam pool change {pool.name} --clear hold",
+    )
+    return [Problem("restore-unfinished", summary, pool.name, steps=steps, pools=(pool.name,))]
 
 
 def _check_counters(local: LocalState, pool_slice: PoolSlice) -> list[Problem]:
@@ -168,12 +179,13 @@ def _check_counters(local: LocalState, pool_slice: PoolSlice) -> list[Problem]:
     unused_count = pool_space.space.free_count + pool_space.space.cooling_count
     if (owned, free) == (pool_space.owned, unused_count) and pool_space.used == _size(allocated):
         return []
-    detail = (
+    summary = (
         f"pool {pool_slice.pool}, ring {pool_slice.ring}: the counters show {pool_space.owned} owned, "
         f"{unused_count} free or cooling and {pool_space.used} in use; the ring and the allocations show "
-        f"{owned}, {free}, {_size(allocated)}. This is a bug: {REPORT_BUG}"
+        f"{owned}, {free}, {_size(allocated)}."
     )
-    return [Problem("accounts-wrong", detail, pool_slice.pool)]
+    step = f"This is a bug: {REPORT_BUG}"
+    return [Problem("accounts-wrong", summary, pool_slice.pool, steps=(step,), pools=(pool_slice.pool,))]
 
 
 def _assignable_within(pool_space: PoolSpace, ranges: Sequence[Range]) -> list[Range]:

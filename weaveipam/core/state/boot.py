@@ -12,18 +12,24 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from weaveipam.core.protocol.effects import Durability, Persist, Step
+from weaveipam.core.protocol.findings import DISK_UNCONFIRMED, Problem
 from weaveipam.core.protocol.records import ConfirmedBoot, Record, RecordKey
 from weaveipam.core.state.readiness import Readiness
 
 
-def why_unconfirmed(node: str, cause: str = "") -> str:
+def unconfirmed_problem(node: str, cause: str = "") -> Problem:
     """Explains that a request must wait until the disk of `node` is confirmed, and what to do."""
-    return (
-        f"{node} has booted, and no other member has confirmed that its disk is current. Until then, "
-        f"{cause or 'it serves only containers and repeated requests'}. Start more members, or check that "
-        "the gossip port (6783 by default) is open for UDP and TCP. If you are certain that the disk is not "
-        "a snapshot and that the node was not removed, either of which would cause duplicate IPs, run "
-        f"`weaveipam confirm-disk` on {node} instead."
+    return Problem(
+        DISK_UNCONFIRMED,
+        f"{node} has booted, and no other member has confirmed that its disk is current.",
+        steps=(
+            f"Until then, {cause or 'it serves only containers and repeated requests'}.",
+            "Start more members, or check that the gossip port (6783 by default) is open for UDP and TCP.",
+            (
+                "If you are certain that the disk is not a snapshot and that the node was not removed, "
+                f"either of which would cause duplicate IPs, run `weaveipam confirm-disk` on {node} instead."
+            ),
+        ),
     )
 
 

@@ -54,12 +54,7 @@ def all_conflicts(local: LocalState, reclaimer: Reclaimer) -> Conflicts:
 
 def conflict_problems(report: Conflicts) -> list[Problem]:
     """Describes the conflicts that need an operator's attention. Foreign addresses are grouped by owner."""
-    problems = [
-        Problem(
-            "in-use-twice", describe_conflict(duplicate), format_range(duplicate.ring.family, duplicate.range)
-        )
-        for duplicate in report.duplicates
-    ]
+    problems = [*map(describe_conflict, report.duplicates)]
     reported = {(duplicate.ring, duplicate.range) for duplicate in report.duplicates}
     foreign = [
         foreign

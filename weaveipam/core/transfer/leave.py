@@ -44,7 +44,7 @@ from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.requests.membership import LeaveProgress, PlannedTransfer
 from weaveipam.core.protocol.values import UNCONFIRMED, Endpoint, MemberState
 from weaveipam.core.protocol.wording import listed
-from weaveipam.core.state.boot import why_unconfirmed
+from weaveipam.core.state.boot import unconfirmed_problem
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, with_advice
 from weaveipam.core.state.replicas import renamed_key
@@ -170,7 +170,9 @@ class Leaver:
         if self.leaving:
             return [Reply(request_id, self.progress())]
         if self._local.readiness.is_unconfirmed:
-            return [Reply(request_id, Refusal(Reason.NOT_READY, why_unconfirmed(self._local.me.name)))]
+            return [
+                Reply(request_id, Refusal(Reason.NOT_READY, unconfirmed_problem(self._local.me.name).detail))
+            ]
         if not self._local.readiness.serving:
             detail = f"the daemon is not ready: {self._local.readiness.reason}"
             return [Reply(request_id, Refusal(Reason.NOT_READY, detail))]

@@ -33,9 +33,10 @@ import math
 from random import Random
 from typing import TypeAlias
 
-from ring.address import Range, meeting
+from ring.address import Range, format_range, meeting
 from ring.ring import Peer
 from weaveipam.core.protocol.effects import Durability, Persist, Report, SendMessage, Step
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.keys import CLUSTER, is_shared
 from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.transfer import Need, RefusalReason, SpaceRefusal, SpaceRequest
@@ -355,17 +356,16 @@ def _is_inherited(allocation: Allocation, loan: Loan, user: Peer) -> bool:
     return has_key and not allocation.name and inherited_from(allocation) == user.name
 
 
-def describe_conflict(duplicate: DuplicateUse) -> str:
-    """Returns a message that describes a duplicate IP, with both keys and the remedy."""
+def describe_conflict(duplicate: DuplicateUse) -> Problem:
+    """Returns the finding about a duplicate IP, with both keys and the remedy."""
     one, other = duplicate.one, duplicate.other
     text = describe_address_range(duplicate.ring.family, duplicate.range)
-    return (
-        f"{text} is in use twice: by key {one.key} at {one.peer} and by key {other.key} at {other.peer}. "
-        f"{DUPLICATE_ADVICE}"
-    )
+    summary = f"{text} is in use twice: by key {one.key} at {one.peer} and by key {other.key} at {other.peer}"
+    address = format_range(duplicate.ring.family, duplicate.range)
+    return Problem("in-use-twice", summary, address, steps=DUPLICATE_ADVICE, addresses=(address,))
 
 
 def _report_duplicate(loan: Loan, user: KeyHolder, other: KeyHolder) -> Report:
-    detail = describe_conflict(DuplicateUse(loan.ring, loan.range, user, other))
+    detail = describe_conflict(DuplicateUse(loan.ring, loan.range, user, other)).detail
     text = describe_address_range(loan.ring.family, loan.range)
     return Report.error("address-in-use-twice", range=text, detail=detail)

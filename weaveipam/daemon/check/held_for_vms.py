@@ -19,9 +19,11 @@ from weaveipam.core.protocol.values import GUEST_LABEL
 from weaveipam.core.protocol.wording import listed
 
 ADVICE = (
-    "Do not release these addresses, because the guests may still use them. Restart a virtual machine "
-    "(`virtctl restart`) to free its addresses, and first make its interface `sticky`, so that migrations "
-    "need no more addresses"
+    "Do not release these addresses, because the guests may still use them.",
+    (
+        "Restart a virtual machine (`virtctl restart`) to free its addresses, and first make its interface "
+        "`sticky`, so that migrations need no more addresses"
+    ),
 )
 _WAIT_S = 0.5
 """Seconds to wait for the members, which delays a rejected ADD."""

@@ -20,10 +20,13 @@ def memory_problems(root: Path = Path("/")) -> list[Problem]:
     used, limit = resident_bytes(root), limit_bytes(root)
     if used <= USED_SHARE_MAX * limit:
         return []
-    detail = (
+    summary = (
         f"the daemon uses {used >> 20} MiB of its memory limit of {int(limit) >> 20} MiB, so a leave, a "
-        "removal or a command in its container could get it killed. Every elector stores all durable "
-        "allocations of the cluster, so double the limit of all daemons (on Kubernetes, the Helm value "
-        "resources.weaveipam.limits.memory), or release unused durable allocations and restart the daemon"
+        "removal or a command in its container could get it killed."
     )
-    return [Problem("memory-low", detail)]
+    step = (
+        "Every elector stores all durable allocations of the cluster, so double the limit of all daemons (on "
+        "Kubernetes, the Helm value resources.weaveipam.limits.memory), or release unused durable "
+        "allocations and restart the daemon"
+    )
+    return [Problem("memory-low", summary, steps=(step,))]

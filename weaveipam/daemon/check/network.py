@@ -63,13 +63,13 @@ _RETRY_DELAYS_S = (0.02, 0.5)
 """The initial and the maximum delay in seconds before a request is repeated."""
 _RESPONSE_BYTES_MAX = 1 << 20
 
-_STOPPED = "weaveipam routes {what}, so this node's routes do not follow changes. {advice}"
 _RESTART_UNIT = (
-    "See its log, and start it again: systemctl restart weaveipam-routes. If this node needs no routes: "
-    "weaveipam routes --remove"
+    "See its log, and start it again: systemctl restart weaveipam-routes.",
+    "If this node needs no routes: weaveipam routes --remove",
 )
 _RESTART_POD = (
-    "See the log of the container routes in this node's weaveipam pod. To restart it, delete that pod"
+    "See the log of the container routes in this node's weaveipam pod.",
+    "To restart it, delete that pod",
 )
 
 
@@ -130,7 +130,7 @@ class Inspector:
     def __init__(self, socket: Path, restart_s: float = RESTART_S, *, on_kubernetes: bool = False) -> None:
         """Creates an inspector. `socket` is the path of the daemon's own API socket."""
         self._restart_s = restart_s
-        self._advice = _RESTART_POD if on_kubernetes else _RESTART_UNIT
+        self._restart_steps = _RESTART_POD if on_kubernetes else _RESTART_UNIT
         self._path = socket.with_name(ROUTES_SOCKET_NAME)
         self._queued: dict[Depth | None, list[Inspection]] = {depth: [] for depth in (*Depth, None)}
         """The waiting inspections by depth. Those of pods are under None."""
@@ -246,9 +246,8 @@ class Inspector:
             what = f"sent no valid response at {self._path} ({error})"
         else:
             return network
-        return NodeNetwork(
-            findings=(Problem("routes-stopped", _STOPPED.format(what=what, advice=self._advice)),)
-        )
+        summary = f"weaveipam routes {what}, so this node's routes do not follow changes"
+        return NodeNetwork(findings=(Problem("routes-stopped", summary, steps=self._restart_steps),))
 
     async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         loop = asyncio.get_running_loop()
@@ -262,13 +261,26 @@ class Inspector:
             await asyncio.sleep(_RETRY_DELAYS_S[1])
 
 
-def _parse_network(document: Any) -> NodeNetwork:
+def _parse_problem(entry: Any) -> Problem:
+    steps, pools, services, pods, addresses = (
+        tuple(map(str, entry[name])) for name in ("steps", "pools", "services", "pods", "addresses")
+    )
+    kind, summary, subject = (str(entry[name]) for name in ("kind", "summary", "subject"))
+    return Problem(kind, summary, subject, (), steps, pools, services, pods, addresses)
+
+
+def _parse_findings(document: Any) -> tuple[Problem, ...]:
+    if "problems" in document:
+        return tuple(map(_parse_problem, document["problems"]))
+    # COMPAT(0.13.0, running): that release sends each finding as one text.
     subjects = chain(document.get("subjects", ()), repeat(""))
+    return tuple(Problem(str(kind), str(text), str(next(subjects))) for kind, text in document["findings"])
+
+
+def _parse_network(document: Any) -> NodeNetwork:
     return NodeNetwork(
         routes=True,
-        findings=tuple(
-            Problem(str(kind), str(detail), str(next(subjects))) for kind, detail in document["findings"]
-        ),
+        findings=_parse_findings(document),
         settings=tuple((str(name), str(value)) for name, value in document["settings"]),
         addresses=tuple(map(str, document["addresses"])),
         probes=_parse_probes(document["probes"]),

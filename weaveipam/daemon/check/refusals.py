@@ -180,7 +180,7 @@ class RefusalTracker:
         problems = [_describe(clients) for clients in groups[:FINDINGS_MAX]]
         if omitted := len(groups) - len(problems):
             more = f"Requests for {omitted} more pools or ranges are being refused too."
-            problems[-1] = replace(problems[-1], detail=f"{problems[-1].detail} {more}")
+            problems[-1] = replace(problems[-1], summary=f"{problems[-1].summary} {more}")
         return problems
 
     def _groups_to_report(self) -> list[list[_Client]]:
@@ -234,10 +234,10 @@ def _is_persistent(clients: Sequence[_Client], now: float) -> bool:
 def _describe(clients: Sequence[_Client]) -> Problem:
     example, count = clients[-1].latest, _count(clients)
     target, client = (one_line(text, _NAME_CHARACTERS_MAX) for text in (example.target, example.client))
-    detail = (
+    summary = (
         f"Requests for {target} are being refused ({example.reason}): {count} so far, most recently for "
         f"{client}: {one_line(example.message, _MESSAGE_CHARACTERS_MAX)}."
     )
     causes = (*example.findings[:FINDINGS_MAX], *_CAUSES.get(example.reason, ()))
     subject = f"{target} ({example.reason})"
-    return Problem(REQUESTS_REFUSED, detail, subject, causes, advice="", pools=example.pools[:FINDINGS_MAX])
+    return Problem(REQUESTS_REFUSED, summary, subject, causes, pools=example.pools[:FINDINGS_MAX])

@@ -45,7 +45,7 @@ async def _report_netbox(request: web.Request, _query: Fields) -> web.Response:
 async def _report_unserved(request: web.Request, _query: Fields) -> web.Response:
     fields = schema.CONTROLLER_REPORT.fields(parse_body(await request.read()))
     subjects = chain(fields["subjects"], repeat(""))
-    problems = [Problem(OBJECT_UNSERVED, detail, next(subjects), advice="") for detail in fields["problems"]]
+    problems = [Problem(OBJECT_UNSERVED, detail, next(subjects)) for detail in fields["problems"]]
     for index, concerned in enumerate(fields["concerned"][: len(problems)]):
         problems[index] = replace(problems[index], pools=concerned["pools"], services=concerned["services"])
     reservations = zip(fields["reservations"], fields["reservation_problems"], strict=False)

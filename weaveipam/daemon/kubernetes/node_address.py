@@ -19,11 +19,6 @@ from weaveipam.core.protocol.findings import Problem
 from weaveipam.routing.state import read_state
 
 KIND = "node-address-in-pool"
-_DETAIL = (
-    "the kubelet reports {address} for this node, which is an address of a pool for pods. The API server "
-    "cannot reach the kubelet there. Give the kubelet --node-ip {own}, or on Talos set "
-    "machine.kubelet.nodeIP.validSubnets to the network of the nodes"
-)
 
 
 def addresses_in_pools(reported: Iterable[str], own: str, socket: Path) -> list[Problem]:
@@ -41,5 +36,17 @@ def addresses_in_pools(reported: Iterable[str], own: str, socket: Path) -> list[
     for text in others:
         with suppress(ValueError):  # a host name instead of an address
             if any(ip_address(text) in prefix for prefix in prefixes):
-                problems.append(Problem(KIND, _DETAIL.format(address=text, own=own), text))
+                problems.append(_describe(text, own))
     return problems
+
+
+def _describe(address: str, own: str) -> Problem:
+    summary = f"the kubelet reports {address} for this node, which is an address of a pool for pods."
+    steps = (
+        "The API server cannot reach the kubelet there.",
+        (
+            f"Give the kubelet --node-ip {own}, or on Talos set machine.kubelet.nodeIP.validSubnets to the "
+            "network of the nodes"
+        ),
+    )
+    return Problem(KIND, summary, address, steps=steps, addresses=(address,))

@@ -88,8 +88,10 @@ class SharedKeys:
     def problems(self) -> Iterator[Problem]:
         """Yields a finding if gossip is open although the operator has not chosen that."""
         if self._needs_key and self.ring is not None and PLAIN in self.ring.keys:
-            yield Problem(GOSSIP_UNENCRYPTED, UNENCRYPTED).with_advice(
-                "Run `kubectl weaveipam keyring rotate`, which creates a key and restarts no pod."
+            yield Problem(
+                GOSSIP_UNENCRYPTED,
+                UNENCRYPTED,
+                steps=("Run `kubectl weaveipam keyring rotate`, which creates a key and restarts no pod.",),
             )
 
     def read_soon(self) -> None:

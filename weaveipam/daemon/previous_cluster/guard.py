@@ -112,7 +112,7 @@ class Guard:
 
     def problems(self) -> list[Problem]:
         """Returns one finding for each export."""
-        return [Problem(KIND, _describe(export)) for export in self._exports()]
+        return [_describe(export) for export in self._exports()]
 
     def _exports(self) -> list[Export]:
         return [export for export in self._initial_exports if export.path.exists()]
@@ -170,12 +170,20 @@ def _merge(ranges: Iterable[tuple[RingId, Range]]) -> Addresses:
     return {ring: union(parts) for ring, parts in by_ring(ranges).items()}
 
 
-def _describe(export: Export) -> str:
+def _describe(export: Export) -> Problem:
     texts = [format_range(ring.family, part) for ring, parts in export.addresses.items() for part in parts]
-    return (
-        f"this host had durable allocations of the previous cluster {export.cluster}, and machines may still "
-        f"use their addresses ({listed(texts) or 'the file is unreadable'}). To keep them, run "
-        f"`weaveipam backup restore {export.path}` in this node's weaveipam container. Only if those "
-        "machines are gone, run `weaveipam pool change POOL --clear hold` for each pool that is reported as "
-        f"restore-unfinished. Then clear this finding: move or delete {export.path} on this node"
+    return Problem(
+        KIND,
+        (
+            f"this host had durable allocations of the previous cluster {export.cluster}, and machines may "
+            f"still use their addresses ({listed(texts) or 'the file is unreadable'})."
+        ),
+        steps=(
+            f"To keep them, run `weaveipam backup restore {export.path}` in this node's weaveipam container.",
+            (
+                "Only if those machines are gone, run `weaveipam pool change POOL --clear hold` for each "
+                "pool that is reported as restore-unfinished."
+            ),
+            f"Then clear this finding: move or delete {export.path} on this node",
+        ),
     )

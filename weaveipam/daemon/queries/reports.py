@@ -125,12 +125,12 @@ async def _name_holders(ask: Ask, problem: ClusterProblem) -> ClusterProblem:
     """Adds the idle names and the virtual machines that keep a pool full. Other problems are unchanged."""
     if problem.kind != POOL_FULL:
         return problem
-    summary, advice = problem.summary, problem.advice
+    summary, steps = problem.summary, problem.steps
     if idle := await idle_names.describe_idle(ask, problem.subject):
-        summary, advice = f"{summary} {idle}.", f"{idle_names.ADVICE}. Otherwise, grow the pool. {advice}"
+        summary, steps = f"{summary} {idle}", (idle_names.ADVICE, "Otherwise, grow the pool.", *steps)
     if held := await held_for_vms.describe_held(ask, [GetAllocations(pool=problem.subject)]):
-        advice = f"{advice} {held}. {held_for_vms.ADVICE}."
-    return replace(problem, detail=summary).with_advice(advice or "")
+        steps += (held, *held_for_vms.ADVICE)
+    return replace(problem, summary=summary, steps=steps)
 
 
 async def read_usage(

@@ -28,30 +28,35 @@ SUMMARY_SUFFIX = ".json"
 SUBJECTS_MAX = 1000
 """The most losses of one kind that a file lists. Older losses are only counted."""
 
-_ADVICE: Mapping[LossKind, str] = {
+_TEXTS: Mapping[LossKind, tuple[str, ...]] = {
     "store-cut": (
-        "the journal of the daemon's store was corrupt, so its most recent changes were lost ({}). Addresses "
-        "that are in use may be allocated again. Check the disk. Compare `weaveipam allocations` with the "
-        "containers and machines that use addresses from this node. Restore missing allocations with "
-        "`weaveipam claim`"
+        "the journal of the daemon's store was corrupt, so its most recent changes were lost ({}).",
+        "Addresses that are in use may be allocated again.",
+        "Check the disk.",
+        "Compare `weaveipam allocations` with the containers and machines that use addresses from this node.",
+        "Restore missing allocations with `weaveipam claim`",
     ),
     "records-may-be-lost": (
-        "durable allocations and sticky names of these removed daemons may be lost: {}. Their addresses may "
-        "be allocated again. If the cluster had any, restore a backup, or claim the missing addresses with "
-        "`weaveipam claim`"
+        "durable allocations and sticky names of these removed daemons may be lost: {}.",
+        "Their addresses may be allocated again.",
+        "If the cluster had any, restore a backup, or claim the missing addresses with `weaveipam claim`",
     ),
     "allocation-lost": (
-        "these durable allocations of a removed daemon could not be kept: {}. Their addresses belong to "
-        "another key, or to no pool. If a machine still uses such an address, allocate a new one for it"
+        "these durable allocations of a removed daemon could not be kept: {}.",
+        "Their addresses belong to another key, or to no pool.",
+        "If a machine still uses such an address, allocate a new one for it",
     ),
     "name-lost": (
-        "these sticky names get other addresses, because theirs were allocated to another key or removed "
-        "from their pool: {}. Update DNS records and firewall rules that have the old addresses"
+        (
+            "these sticky names get other addresses, because theirs were allocated to another key or removed "
+            "from their pool: {}."
+        ),
+        "Update DNS records and firewall rules that have the old addresses",
     ),
     "allocated-after-revert": (
-        "this daemon was reverted to a snapshot, and made these allocations before it noticed: {}. Clients "
-        "that it served after the snapshot was taken may have the same addresses. Restart the listed "
-        "containers, and release and allocate the other keys again"
+        "this daemon was reverted to a snapshot, and made these allocations before it noticed: {}.",
+        "Clients that it served after the snapshot was taken may have the same addresses.",
+        "Restart the listed containers, and release and allocate the other keys again",
     ),
 }
 """The message for each kind of loss, with a placeholder for the list of what was lost."""
@@ -125,7 +130,7 @@ class LossLog:
         """Returns one problem for each damaged store, and one for each kind of loss."""
         self._write()
         problems = damage_problems(self._store)
-        for kind, advice in _ADVICE.items():
+        for kind, (summary, *steps) in _TEXTS.items():
             if not (losses := self._current(kind)).count:
                 continue
             path = self._path(kind, losses.count)
@@ -133,7 +138,7 @@ class LossLog:
                 ending = f"The daemon cannot write {path}, so a restart would clear this finding"
             else:
                 ending = f"To clear this finding, move or delete {path} on this node"
-            problems.append(Problem(kind, f"{advice.format(losses.describe())}. {ending}"))
+            problems.append(Problem(kind, summary.format(losses.describe()), steps=(*steps, ending)))
         return problems
 
     def _path(self, kind: LossKind, count: int) -> Path:
@@ -192,19 +197,29 @@ def damage_problems(store: Path) -> list[Problem]:
     prefix = store.name + CORRUPT_INFIX
     names = {file.name.removesuffix("-wal") for file in store.parent.glob(f"{prefix}*")}
     damaged_stores = (store.with_name(name) for name in sorted(names) if name.removeprefix(prefix).isdigit())
-    return [Problem("store-damaged", _describe(damaged_store)) for damaged_store in damaged_stores]
+    return [_describe(damaged_store) for damaged_store in damaged_stores]
 
 
-def _describe(damaged_store: Path) -> str:
+def _describe(damaged_store: Path) -> Problem:
     damage = read_summary(damaged_store)
     cause = "" if damage is None else f" ({damage.cause})"
     outcome = "Any of its records may be lost" if damage is None else damage.outcome
-    return (
-        f"the daemon's store was damaged{cause}, so the daemon took a new identity. {outcome}. "
-        "Check the disk, and compare `weaveipam allocations` with the containers and machines that use "
-        "addresses from this node. Restart the containers that are missing. Then remove the earlier "
-        "identity, which frees the missing addresses, so immediately restore those of machines with "
-        f"`weaveipam claim`. To clear this finding, move or delete {damaged_store}* on this node"
+    return Problem(
+        "store-damaged",
+        f"the daemon's store was damaged{cause}, so the daemon took a new identity.",
+        steps=(
+            f"{outcome}.",
+            (
+                "Check the disk, and compare `weaveipam allocations` with the containers and machines that "
+                "use addresses from this node."
+            ),
+            "Restart the containers that are missing.",
+            (
+                "Then remove the earlier identity, which frees the missing addresses, so immediately restore "
+                "those of machines with `weaveipam claim`."
+            ),
+            f"To clear this finding, move or delete {damaged_store}* on this node",
+        ),
     )
 
 

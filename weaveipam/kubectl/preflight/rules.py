@@ -233,7 +233,7 @@ def _warn_about_modules(cluster: Cluster, plan: Plan) -> None:
             effect = "pods reach nothing outside the cluster"
         plan.notes.append(
             f"Nodes such as {names[0]} run a system whose cloud images lack the modules of iptables, without "
-            f"which {effect}. {INSTALL_MODULES}."
+            f"which {effect}. {' '.join(INSTALL_MODULES)}."
         )
 
 
@@ -246,12 +246,12 @@ def _match_proxy_to_pods(cluster: Cluster, plan: Plan) -> None:
     if proxy.detect_local_mode == "ClusterCIDR" and not known:
         if proxy.mode != "ipvs":  # IPVS falls back to the endpoints on other nodes
             advice = plan.changes if plan.pod_cidrs else plan.notes
-            advice.append(f"{NO_POD_CIDR} Set its clusterCIDR to {wanted}. {how}")
+            advice.append(f"{NO_POD_CIDR} Set its clusterCIDR to {wanted}. {' '.join(how)}")
     elif not all(any(pods[0] in cidr and pods[-1] in cidr for cidr in known) for pods in plan.pod_cidrs):
         plan.changes.append(
             f"kube-proxy recognizes pods by {join_cidrs(known) or proxy.detect_local_mode}, and masquerades "
             f"all other clients of Services. Set its detectLocalMode to ClusterCIDR, and its clusterCIDR to "
-            f"{wanted}. {how}"
+            f"{wanted}. {' '.join(how)}"
         )
 
 
@@ -272,7 +272,7 @@ def _find_proxy(cluster: Cluster, plan: Plan) -> None:
 def _require_strict_arp(cluster: Cluster, plan: Plan) -> None:
     if cluster.proxy and cluster.proxy.mode == "ipvs" and not cluster.proxy.has_strict_arp:
         how = how_to_configure_proxy("ipvs-strict-arp=true", cluster.distribution)
-        plan.changes.append(f"{NO_STRICT_ARP} {how}")
+        plan.changes.append(" ".join((*NO_STRICT_ARP, *how)))
 
 
 def _choose_announcers(cluster: Cluster, plan: Plan) -> None:

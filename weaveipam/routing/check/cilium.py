@@ -21,10 +21,17 @@ def cilium_findings(held: Mapping[Address, Places], links: Mapping[str, Link]) -
         return
     for device in sorted(bare.intersection(found)):
         if has_rules(found[device].version) is False:
-            why = (
+            summary = (
                 f"it is announced on {device}, which has neither an address nor a route, so Cilium does not "
-                "attach to it unless its setting `devices` lists it. Clients there get responses to ARP and "
-                "ping, but not from the Service. On all nodes, route the pool's subnet to the interface of "
-                f"its clients: ip route add SUBNET dev {device}"
+                "attach to it unless its setting `devices` lists it."
             )
-            yield LoggedProblem("service-route-missing", why, fields={"address": str(found[device])})
+            steps = (
+                "Clients there get responses to ARP and ping, but not from the Service.",
+                (
+                    "On all nodes, route the pool's subnet to the interface of its clients: ip route add "
+                    f"SUBNET dev {device}"
+                ),
+            )
+            yield LoggedProblem(
+                "service-route-missing", summary, steps=steps, fields={"address": str(found[device])}
+            )

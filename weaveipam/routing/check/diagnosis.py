@@ -296,18 +296,19 @@ def _gossip_packets(facts: Facts) -> Iterator[list[Packet]]:
 
 def _check_forwarding(facts: Facts) -> Iterator[Problem]:
     for version in facts.non_forwarding_versions:
-        why = (
+        summary = (
             f"IPv{version} forwarding is off, so the clients of the Services that this node announces do not "
-            f"reach pods. Turn it on, also in /etc/sysctl.d{_ENABLE_FORWARDING[version]}"
+            "reach pods."
         )
-        yield Problem("forwarding-off", why)
+        step = f"Turn it on, also in /etc/sysctl.d{_ENABLE_FORWARDING[version]}"
+        yield Problem("forwarding-off", summary, steps=(step,))
     for device in sorted(facts.non_forwarding_devices):
-        why = (
-            f"the kernel does not forward packets from the device {device}. Turn it on, also in "
-            "/etc/sysctl.d or in the network's configuration: "
-            f"sysctl -w net.ipv4.conf.{device.replace('.', '/')}.forwarding=1"
+        summary = f"the kernel does not forward packets from the device {device}."
+        step = (
+            "Turn it on, also in /etc/sysctl.d or in the network's configuration: sysctl -w "
+            f"net.ipv4.conf.{device.replace('.', '/')}.forwarding=1"
         )
-        yield Problem("forwarding-off", why)
+        yield Problem("forwarding-off", summary, steps=(step,))
 
 
 def _check_reverse_paths(facts: Facts) -> Iterator[Problem]:
@@ -322,12 +323,12 @@ def _check_reverse_paths(facts: Facts) -> Iterator[Problem]:
     }
     if facts.uses_borrowed_addresses and len(devices) > 1 and facts.strict:
         settings = (f"net.ipv4.conf.{name.replace('.', '/')}.rp_filter=2" for name in sorted(facts.strict))
-        why = (
+        summary = (
             "pods here have addresses that other nodes own, so their packets take asymmetric paths, and the "
-            f"strict reverse path filter of {', '.join(sorted(facts.strict))} drops some. On all nodes, "
-            f"run: sysctl -w {' '.join(settings)}"
+            f"strict reverse path filter of {', '.join(sorted(facts.strict))} drops some."
         )
-        yield Problem("reverse-path-strict", why)
+        step = f"On all nodes, run: sysctl -w {' '.join(settings)}"
+        yield Problem("reverse-path-strict", summary, steps=(step,))
 
 
 def _check_routed_clients(facts: Facts) -> Iterator[Problem]:
@@ -341,29 +342,31 @@ def _check_routed_clients(facts: Facts) -> Iterator[Problem]:
         if not value:
             caution = ", after you have set rp_filter on each other device that relies on conf.all"
             settings += " net.ipv4.conf.all.rp_filter=0"
-        why = (
-            f"Services have addresses on {device}, but the default route uses another device. So the strict "
-            "reverse path filter drops the packets of clients behind a router. Loosen it on all nodes with "
-            f"that network, also in /etc/sysctl.d{caution}: sysctl -w {settings}"
+        summary = f"Services have addresses on {device}, but the default route uses another device."
+        steps = (
+            "So the strict reverse path filter drops the packets of clients behind a router.",
+            f"Loosen it on all nodes with that network, also in /etc/sysctl.d{caution}: sysctl -w {settings}",
         )
-        yield Problem("reverse-path-strict", why)
+        yield Problem("reverse-path-strict", summary, steps=steps)
 
 
 def _check_ipvs(facts: Facts) -> Iterator[Problem]:
     if facts.ipvs_answers_arp:
-        why = f"{NO_STRICT_ARP} {how_to_configure_proxy('ipvs-strict-arp=true')}"
-        yield Problem("ipvs-without-strict-arp", why)
+        summary, *steps = *NO_STRICT_ARP, *how_to_configure_proxy("ipvs-strict-arp=true")
+        yield Problem("ipvs-without-strict-arp", summary, steps=tuple(steps))
 
 
 def _check_conntrack(facts: Facts) -> Iterator[Problem]:
     if facts.connections >= _CONNTRACK_FULL_RATIO * facts.connections_max > 0:
-        why = (
-            f"the conntrack table is full or nearly full (limit {facts.connections_max}). At the limit, the "
-            "kernel drops new connections of pods, Services, the tunnel and the daemon. Raise it, also in "
-            "/etc/sysctl.d and in conntrack.min of kube-proxy: "
-            f"sysctl -w net.netfilter.nf_conntrack_max={2 * facts.connections_max}"
+        summary = f"the conntrack table is full or nearly full (limit {facts.connections_max})."
+        steps = (
+            "At the limit, the kernel drops new connections of pods, Services, the tunnel and the daemon.",
+            (
+                "Raise it, also in /etc/sysctl.d and in conntrack.min of kube-proxy: sysctl -w "
+                f"net.netfilter.nf_conntrack_max={2 * facts.connections_max}"
+            ),
         )
-        yield Problem("conntrack-full", why)
+        yield Problem("conntrack-full", summary, steps=steps)
 
 
 def _check_duplicates(facts: Facts) -> Iterator[Problem]:
@@ -373,16 +376,21 @@ def _check_duplicates(facts: Facts) -> Iterator[Problem]:
     The finding does not suggest deleting the address, because it may be the only way to reach a host.
     """
     for address, device, hardware in facts.duplicates:
-        why = (
-            f"two hosts have the node address {address}: this one on {device}, and the one with the "
-            f"hardware address {hardware}. So running nodes can appear dead. Do not remove them. Give one "
-            "of the two hosts another address. To see the hardware addresses of a host: ip -brief link"
+        summary = (
+            f"two hosts have the node address {address}: this one on {device}, and the one with the hardware "
+            f"address {hardware}."
         )
-        yield Problem("node-address-duplicate", why)
+        steps = (
+            "So running nodes can appear dead.",
+            "Do not remove them.",
+            "Give one of the two hosts another address.",
+            "To see the hardware addresses of a host: ip -brief link",
+        )
+        yield Problem("node-address-duplicate", summary, steps=steps, addresses=(str(address),))
 
 
 def _check_foreign_routes(facts: Facts) -> Iterator[Problem]:
-    causes: dict[Prefix, str] = {}
+    causes: dict[Prefix, tuple[str, ...]] = {}
     for route, path in facts.hiding_routes:
         if not facts.runs_calico:
             causes.setdefault(path.prefix, _describe_hiding_route(route, path))
@@ -391,36 +399,50 @@ def _check_foreign_routes(facts: Facts) -> Iterator[Problem]:
             continue
         if cause := _describe_foreign_rule(path, facts.protocol):
             causes.setdefault(path.prefix, cause)
-    for prefix, cause in causes.items():
-        yield Problem("route-overridden", f"packets to pods in {prefix} {cause}")
+    for prefix, (outcome, *steps) in causes.items():
+        yield Problem("route-overridden", f"packets to pods in {prefix} {outcome}", steps=tuple(steps))
 
 
-def _describe_foreign_rule(path: PathToAddress, protocol: int) -> str:
+def _describe_foreign_rule(path: PathToAddress, protocol: int) -> tuple[str, ...]:
     """Describes how another program's rule diverts packets to pods, and the remedy. Empty if none does."""
     lookup, ip = path.to_address, _IP[path.prefix.version]
     if lookup.is_blocked and path.node is not None:  # BGP daemons blackhole the node's own ranges
-        return f"are refused by a foreign rule or route. To find it: {ip} rule; {ip} route show table all"
+        return (
+            "are refused by a foreign rule or route.",
+            f"To find it: {ip} rule; {ip} route show table all",
+        )
     if lookup.table == MAIN_TABLE or lookup.is_local or lookup.protocol in {protocol, *ROUTING_DAEMONS}:
-        return ""
+        return ()
     return _describe_foreign_table(path, lookup.table, lookup.route)
 
 
-def _describe_foreign_table(path: PathToAddress, table: int, destination: Prefix | None) -> str:
+def _describe_foreign_table(path: PathToAddress, table: int, destination: Prefix | None) -> tuple[str, ...]:
     return (
-        f"{_describe_outcome(path)}, because table {table} comes before our routes and has a route to "
-        f"{destination}. VPNs create such tables. Put a rule before it: {_IP[path.prefix.version]} "
-        f"rule add to {path.prefix} lookup main priority 1"
+        (
+            f"{_describe_outcome(path)}, because table {table} comes before our routes and has a route to "
+            f"{destination}."
+        ),
+        "VPNs create such tables.",
+        f"Put a rule before it: {_IP[path.prefix.version]} rule add to {path.prefix} lookup main priority 1",
     )
 
 
-def _describe_hiding_route(route: Route, path: PathToAddress) -> str:
+def _describe_hiding_route(route: Route, path: PathToAddress) -> tuple[str, ...]:
     if route.table != MAIN_TABLE:
         return _describe_foreign_table(path, route.table, route.prefix)
     return (
-        f"on {path.member} {_describe_outcome(path)}, because another program's route to {route.prefix} "
-        "comes before ours. If that program is a pod network that you use, such as Flannel, its pods need "
-        "the route, so give weaveipam another range. Otherwise stop the program, and delete each such route: "
-        f"{_IP[path.prefix.version]} route del {route.prefix} proto {route.protocol}"
+        (
+            f"on {path.member} {_describe_outcome(path)}, because another program's route to {route.prefix} "
+            "comes before ours."
+        ),
+        (
+            "If that program is a pod network that you use, such as Flannel, its pods need the route, so "
+            "give weaveipam another range."
+        ),
+        (
+            f"Otherwise stop the program, and delete each such route: {_IP[path.prefix.version]} route del "
+            f"{route.prefix} proto {route.protocol}"
+        ),
     )
 
 
@@ -440,23 +462,28 @@ def _check_mtu(facts: Facts) -> Iterator[Problem]:
     has_ipv6 = any(isinstance(prefix, IPv6Network) for prefix in facts.prefixes)
     advised = max(limit, MTU_MIN_BYTES) if has_ipv6 else limit
     if advised < facts.mtu:
-        why = (
+        summary = (
             f"pods have the MTU {facts.mtu}, but the path to other nodes over {narrowest.device.name} has "
-            f"room for {limit}. Unless you can raise the MTU of that path, {how_to_set_mtu(advised)}, and "
-            "create the pods again"
+            f"room for {limit}."
         )
-        yield Problem("mtu-too-large", why)
+        step = (
+            f"Unless you can raise the MTU of that path, {how_to_set_mtu(advised)}, and create the pods again"
+        )
+        yield Problem("mtu-too-large", summary, steps=(step,))
 
 
 def _check_nat(facts: Facts) -> Iterator[Problem]:
     sources = [path.to_node.source for path in facts.paths if path.is_tunnelled and path.to_node.source]
     if not facts.has_own_address and sources:
-        why = (
-            f"the tunnel sends from {facts.own}, which is not an address of this host. If the node is "
-            f"behind NAT, forward UDP port {facts.port} to it, and run weaveipam routes with --node-address "
-            f"{sources[0]}. If not, correct the daemon's --advertise, or routes.node_address"
+        summary = f"the tunnel sends from {facts.own}, which is not an address of this host."
+        steps = (
+            (
+                f"If the node is behind NAT, forward UDP port {facts.port} to it, and run weaveipam routes "
+                f"with --node-address {sources[0]}."
+            ),
+            "If not, correct the daemon's --advertise, or routes.node_address",
         )
-        yield Problem("node-behind-nat", why)
+        yield Problem("node-behind-nat", summary, steps=steps)
 
 
 def _check_pod_firewall(facts: Facts) -> Iterator[Problem]:
@@ -467,50 +494,54 @@ def _check_pod_firewall(facts: Facts) -> Iterator[Problem]:
         is_alone = sum(other.version == prefix.version for other in facts.prefixes) == 1
         pods = str(prefix) if is_alone else PODS
         command = for_pods(drop, prefix.version, [(pods, pods), (NODES, pods), (pods, NODES)])
-        why = (
-            f"{drop.place} drops packets between pods in {prefix}. Add rules of your own for what pods need "
-            f"on this host and outside the cluster, and let the cluster's packets pass: {command}"
+        summary = f"{drop.place} drops packets between pods in {prefix}."
+        step = (
+            "Add rules of your own for what pods need on this host and outside the cluster, and let the "
+            f"cluster's packets pass: {command}"
         )
-        yield Problem("firewall-drops-pods", why)
+        yield Problem("firewall-drops-pods", summary, steps=(step,))
     if dropped:
         return
     for prefix, pair in _node_packets(facts):
         if facts.drops.keys() >= set(pair):
             drop = facts.drops[pair[0]]
             command = for_pods(drop, prefix.version, [(NODES, str(prefix)), (str(prefix), NODES)])
-            why = (
+            summary = (
                 f"{drop.place} drops packets from other nodes to pods in {prefix}, such as those from the "
-                f"API server to webhooks. Let them pass: {command}"
+                "API server to webhooks."
             )
-            yield Problem("firewall-drops-pods", why)
+            step = f"Let them pass: {command}"
+            yield Problem("firewall-drops-pods", summary, steps=(step,))
 
 
 def _check_input_firewall(facts: Facts) -> Iterator[Problem]:
     for prefix, pair in _reply_packets(facts):
         if not facts.drops.keys() >= set(pair):
             continue
-        drop, remedy = facts.drops[pair[0]], "Let them pass"
-        if drop.is_tailscale:
-            remedy = (
-                "Tailscale claims 100.64.0.0/10, so move the pool to another range. Until then, exempt the "
-                "pods after each start of Tailscale"
-            )
-        why = (
+        drop = facts.drops[pair[0]]
+        summary = (
             f"{drop.place} drops the replies of pods in {prefix} to their own node, so the kubelet's probes "
-            f"fail. {remedy}: {for_pod_replies(drop, prefix)}"
+            "fail"
         )
-        yield Problem("firewall-drops-pods", why)
+        command = for_pod_replies(drop, prefix)
+        steps: tuple[str, ...] = (f"Let them pass: {command}",)
+        if drop.is_tailscale:
+            steps = (
+                "Tailscale claims 100.64.0.0/10, so move the pool to another range.",
+                f"Until then, exempt the pods after each start of Tailscale: {command}",
+            )
+        yield Problem("firewall-drops-pods", summary, steps=steps)
 
 
 def _check_service_firewall(facts: Facts) -> Iterator[Problem]:
     for group in _client_packets(facts):
         if group and facts.drops.keys() >= set(group):
             drop, address = facts.drops[group[0]], group[0].source
-            why = (
-                f"{drop.place} drops packets from outside clients to the Services that this node announces. "
-                f"Admit your clients, to this address or its pool: {for_services(drop, address)}"
+            summary = (
+                f"{drop.place} drops packets from outside clients to the Services that this node announces."
             )
-            yield Problem("firewall-drops-services", why)
+            step = f"Admit your clients, to this address or its pool: {for_services(drop, address)}"
+            yield Problem("firewall-drops-services", summary, steps=(step,))
 
 
 def _check_ipvs_firewall(facts: Facts) -> Iterator[Problem]:
@@ -518,20 +549,23 @@ def _check_ipvs_firewall(facts: Facts) -> Iterator[Problem]:
     dropped = (group[0] for group in _ipvs_packets(facts) if facts.drops.keys() >= set(group))
     for packet in {(it.destination.version, it.protocol, it.port): it for it in dropped}.values():
         drop = facts.drops[packet]
-        why = (
+        summary = (
             f"{drop.place} drops packets to port {packet.port}/{packet.protocol} of the Service address "
-            f"{packet.destination}, because in kube-proxy's IPVS mode they count as input to the host. "
+            f"{packet.destination}, because in kube-proxy's IPVS mode they count as input to the host."
+        )
+        step = (
             f"Admit your clients on all nodes, to this address or its pool: {for_service_port(drop, packet)}"
         )
-        yield Problem("firewall-drops-services", why)
+        yield Problem("firewall-drops-services", summary, steps=(step,))
 
 
 def _check_tunnel_firewall(facts: Facts) -> Iterator[Problem]:
     for packet in _tunnel_packets(facts):
         if (drop := facts.drops.get(packet)) is not None:
             side, command = "from" if packet.hook == "input" else "to", for_nodes(drop, packet, "udp")
-            why = f"{drop.place} drops the tunnel's packets {side} other nodes. Open its port: {command}"
-            yield Problem("firewall-drops-tunnel", why)
+            summary = f"{drop.place} drops the tunnel's packets {side} other nodes."
+            step = f"Open its port: {command}"
+            yield Problem("firewall-drops-tunnel", summary, steps=(step,))
 
 
 def _check_gossip_firewall(facts: Facts) -> Iterator[Problem]:
@@ -540,9 +574,9 @@ def _check_gossip_firewall(facts: Facts) -> Iterator[Problem]:
             continue
         for packet in group:
             drop, side = facts.drops[packet], "from" if packet.hook == "input" else "to"
-            why = (
+            summary = (
                 f"{drop.place} drops packets {side} other daemons at port {packet.port}, so running nodes "
-                "can appear dead. Do not remove them. Open the port: "
-                f"{for_nodes(drop, packet, 'udp', 'tcp')}"
+                "can appear dead."
             )
-            yield Problem("firewall-drops-gossip", why)
+            steps = ("Do not remove them.", f"Open the port: {for_nodes(drop, packet, 'udp', 'tcp')}")
+            yield Problem("firewall-drops-gossip", summary, steps=steps)

@@ -10,25 +10,25 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
-from weaveipam.core.protocol.findings import FINDINGS_MAX, Problem
+from weaveipam.core.protocol.findings import CONCERNED_MAX, FINDINGS_MAX, Problem
 from weaveipam.core.protocol.reports import LoggedProblem
 
 _VALUE_CHARACTERS_MAX = 120
-_DETAIL_CHARACTERS_MAX = 1300
+_TEXT_CHARACTERS_MAX = 1300
 """Enough for the longest remedy, which opens firewalld for an IPv6 pool."""
 
 
 def findings_of(problems: Iterable[Problem]) -> list[Problem]:
     """Returns the problems sorted and shortened, and at most `FINDINGS_MAX` of each kind."""
-    details: dict[str, dict[str, str]] = {}
-    for problem in problems:
-        details.setdefault(problem.kind, {})[_detail(problem)] = subject_of(problem)
+    by_kind: dict[str, dict[str, Problem]] = {}
+    for finding in map(_prepare, problems):
+        by_kind.setdefault(finding.kind, {})[finding.detail] = finding
     findings = []
-    for kind, texts in sorted(details.items()):
-        findings += [Problem(kind, *entry) for entry in sorted(texts.items())[:FINDINGS_MAX]]
-        if (omitted := len(texts) - FINDINGS_MAX) > 0:
-            more = f". The log of weaveipam routes has {omitted} more like this"
-            findings[-1] = replace(findings[-1], detail=findings[-1].detail + more)
+    for _, by_detail in sorted(by_kind.items()):
+        findings += [by_detail[detail] for detail in sorted(by_detail)[:FINDINGS_MAX]]
+        if (omitted := len(by_detail) - FINDINGS_MAX) > 0:
+            more = f"The log of weaveipam routes has {omitted} more like this"
+            findings[-1] = replace(findings[-1], steps=(*findings[-1].steps, more))
     return findings
 
 
@@ -42,13 +42,26 @@ def _fields(problem: Problem) -> Mapping[str, str | int]:
     return problem.fields if isinstance(problem, LoggedProblem) else {}
 
 
-def _detail(problem: Problem) -> str:
-    """Returns a problem's detail, preceded by the fields that identify what is affected."""
+def _prepare(problem: Problem) -> Problem:
+    """Returns a shortened problem, whose summary starts with the log fields that say what is affected."""
     affected = ", ".join(
         f"{name} {_truncate(str(value), _VALUE_CHARACTERS_MAX)}" for name, value in _fields(problem).items()
     )
-    detail = _truncate(": ".join(filter(None, (affected, problem.detail))), _DETAIL_CHARACTERS_MAX)
-    return detail.encode(errors="replace").decode()  # file and chain names can contain arbitrary bytes
+    summary, *steps = (
+        _truncate(text, _TEXT_CHARACTERS_MAX).encode(errors="replace").decode()  # names can have any bytes
+        for text in (": ".join(filter(None, (affected, problem.summary))), *problem.steps)
+    )
+    fields = {name: (str(value),) for name, value in _fields(problem).items()}
+    return Problem(
+        problem.kind,
+        summary,
+        subject_of(problem),
+        steps=tuple(steps),
+        pools=problem.pools or fields.get("pool", ()),
+        services=problem.services[:CONCERNED_MAX],
+        pods=problem.pods,
+        addresses=problem.addresses or fields.get("address", ()),
+    )
 
 
 def _truncate(text: str, limit: int) -> str:

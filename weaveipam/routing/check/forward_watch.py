@@ -28,7 +28,11 @@ PREFIXES_MAX = 8
 _PRIORITIES = {"before": -1000, "after": 1000}
 _TCP_FLAGS = Field("transport", 1, 13)
 _IS_SYN = equals(IP_PROTOCOL, bytes([socket.IPPROTO_TCP])) + equals(_TCP_FLAGS.masked(b"\x12"), b"\x02")
-_WHY = "this host's firewall drops most new connections between pods. To allow them, see firewall-drops-pods"
+_DROPPING = Problem(
+    "packets-lost",
+    "this host's firewall drops most new connections between pods.",
+    steps=("To allow them, see firewall-drops-pods",),
+)
 
 
 class ForwardWatch:
@@ -48,7 +52,7 @@ class ForwardWatch:
         if prefixes:
             with suppress(OSError):  # the prediction is still reported
                 self._update(prefixes)
-        return [Problem("packets-lost", _WHY)] if self._is_dropping else []
+        return [_DROPPING] if self._is_dropping else []
 
     def _update(self, prefixes: Sequence[Prefix]) -> None:
         counts = self._table.read_counters()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import asdict
 from functools import partial
 from typing import Any
 
@@ -69,8 +70,9 @@ class NetworkInspector:
                 self._inspect(routed, request)
                 addresses = self._paths.addresses(routed)
             except Exception as error:  # noqa: BLE001 - other programs' rules must not crash this process
-                why = f"cannot inspect the network: {error!r}. If this persists, {REPORT_BUG}"
-                self._host.conclude([Problem("inspection-failed", why)])
+                summary = f"cannot inspect the network: {error!r}."
+                step = f"If this persists, {REPORT_BUG}"
+                self._host.conclude([Problem("inspection-failed", summary, steps=(step,))])
         elif request.depth is Depth.PACKETS and self._config.pod_network:
             why = "weaveipam routes has not set the routes yet. If this persists, see its log."
             self._paths.skip(request.targets, why)
@@ -78,6 +80,8 @@ class NetworkInspector:
             problem for problem in self._log.problems() if is_relevant(problem, self._config.pools, routed)
         )
         return {
+            "problems": [*map(asdict, findings)],
+            # COMPAT(0.13.0, running): that release reads the next two entries instead.
             "findings": [(finding.kind, finding.detail) for finding in findings],
             "subjects": [finding.subject for finding in findings],
             "settings": self._settings(),

@@ -65,13 +65,17 @@ class FlushWatch:
     def findings(self, versions: Iterable[int]) -> Iterator[Problem]:
         """Yields a finding if the rules of one of these IP versions are missing."""
         if [*filter(self._is_flushed, versions)] and is_running():
-            why = (
+            summary = (
                 "kube-proxy's rules are missing, as after iptables -t nat -F or nft flush ruleset, so "
-                "neither pods nor outside clients reach Services through this node. kube-proxy can take an "
-                "hour to notice. Restart it on this node. With kubeadm: kubectl -n kube-system rollout "
-                "restart daemonset kube-proxy. With K3s or RKE2, restart the node's service"
+                "neither pods nor outside clients reach Services through this node."
             )
-            yield Problem("kube-proxy-rules-flushed", why)
+            steps = (
+                "kube-proxy can take an hour to notice.",
+                "Restart it on this node.",
+                "With kubeadm: kubectl -n kube-system rollout restart daemonset kube-proxy.",
+                "With K3s or RKE2, restart the node's service",
+            )
+            yield Problem("kube-proxy-rules-flushed", summary, steps=steps)
 
     def _is_flushed(self, version: int) -> bool:
         with suppress(OSError):
@@ -119,22 +123,32 @@ def kube_proxy_findings(prefixes: Sequence[Prefix]) -> Iterator[Problem]:
             missed = [prefix for prefix in pods if not _is_recognized(prefix, detector)]
             criterion = f"from {detector}"
         if missed:
-            yield Problem("kube-proxy-masquerades-pods", _explain(criterion, missed, pods))
+            yield _explain(criterion, missed, pods)
 
 
-def _explain(criterion: str, missed: Sequence[Prefix], pods: Sequence[Prefix]) -> str:
+def _explain(criterion: str, missed: Sequence[Prefix], pods: Sequence[Prefix]) -> Problem:
     covering = pods[0]
     while not all(prefix[0] in covering and prefix[-1] in covering for prefix in pods):
         covering = covering.supernet()
-    alternative = ""
+    alternatives: tuple[str, ...] = ()
     if len(pods) > 1:
-        alternative = f" If there is no such CIDR, use InterfaceNamePrefix with the prefix {POD_DEVICES}."
-    return (
-        f"kube-proxy treats only traffic {criterion} as pod traffic, so it masquerades connections from "
-        f"{listed([str(prefix) for prefix in missed])} to Services. Servers see a node as the client, and "
-        "NetworkPolicies deny allowed pods. Set kube-proxy's detectLocalMode to ClusterCIDR, and its "
-        f"clusterCIDR to a CIDR that contains {covering} but no node address. During a migration, it must "
-        f"also contain the old pod CIDR.{alternative} {how_to_configure_proxy('cluster-cidr=CIDR')}"
+        alternatives = (f"If there is no such CIDR, use InterfaceNamePrefix with the prefix {POD_DEVICES}.",)
+    return Problem(
+        "kube-proxy-masquerades-pods",
+        (
+            f"kube-proxy treats only traffic {criterion} as pod traffic, so it masquerades connections from "
+            f"{listed([str(prefix) for prefix in missed])} to Services."
+        ),
+        steps=(
+            "Servers see a node as the client, and NetworkPolicies deny allowed pods.",
+            (
+                "Set kube-proxy's detectLocalMode to ClusterCIDR, and its clusterCIDR to a CIDR that "
+                f"contains {covering} but no node address."
+            ),
+            "During a migration, it must also contain the old pod CIDR.",
+            *alternatives,
+            *how_to_configure_proxy("cluster-cidr=CIDR"),
+        ),
     )
 
 

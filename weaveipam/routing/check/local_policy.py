@@ -35,11 +35,12 @@ def local_policy_findings(versions: Iterable[int]) -> Iterator[Problem]:
         with suppress(OSError):
             services.update(_dropped_by_nftables(version))
     if services:
-        why = (
-            f"{NO_POD_CIDR} Pods on this node cannot reach {listed(sorted(services))} at that address. "
-            f"Set kube-proxy's clusterCIDR to the pod CIDR. {how_to_configure_proxy('cluster-cidr=CIDR')}"
+        steps = (
+            f"Pods on this node cannot reach {listed(sorted(services))} at that address.",
+            "Set kube-proxy's clusterCIDR to the pod CIDR.",
+            *how_to_configure_proxy("cluster-cidr=CIDR"),
         )
-        yield Problem("kube-proxy-without-pod-cidr", why)
+        yield Problem("kube-proxy-without-pod-cidr", NO_POD_CIDR, steps=steps)
 
 
 def _dropped_by_iptables(version: int) -> list[str]:

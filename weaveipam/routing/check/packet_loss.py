@@ -15,8 +15,9 @@ COMMON_MTUS = (1280, 1360, 1380, 1400, 1420, 1440, 1450, 1460, 1480, 1492, 1500,
 """Typical MTUs of VPNs, clouds and DSL, which are tried if full-sized packets are lost."""
 _OTHER_CAUSES = (
     "If weaveipam check --all has another finding for either end, such as a full conntrack table, begin with "
-    "that. If not, watch the packets of weaveipam check --network at both ends:"
+    "that."
 )
+_WATCH = "If not, watch the packets of weaveipam check --network at both ends"
 SAMPLES, LOSS_MIN = 32, 0.15
 """
 How many probes measure a loss rate, and the rate that counts as an outage.
@@ -100,41 +101,50 @@ def diagnose_losses(
     yield from _diagnose_partial(lost)
     silent = [it for it in lost if it.small_us is None and not it.lost_protocols and not it.is_lossy]
     if unrouted := [result for result in silent if not result.device]:
-        why = (
-            f"this host has no route to the pods of {_nodes(unrouted)}. Mode direct only reaches neighbours, "
-            'and IPv6 pods only if the nodes know each other by IPv6. Set mode = "auto" in [routes] on '
-            "all nodes (Helm: podNetwork.mode)"
+        summary = f"this host has no route to the pods of {_nodes(unrouted)}."
+        steps = (
+            "Mode direct only reaches neighbours, and IPv6 pods only if the nodes know each other by IPv6.",
+            'Set mode = "auto" in [routes] on all nodes (Helm: podNetwork.mode)',
         )
-        yield Problem("packets-lost", why)
+        yield Problem("packets-lost", summary, steps=steps)
     if vxlan := [result for result in silent if result.device == DEVICE]:
-        why = (
-            f"probes through the tunnel get no response from {_nodes(vxlan)}. {_OTHER_CAUSES} tcpdump -ni "
-            f"any udp port {port}. If they do not arrive, allow UDP port {port} between the nodes in all "
-            "firewalls and security groups, and forward it if a node is behind NAT"
+        summary = f"probes through the tunnel get no response from {_nodes(vxlan)}."
+        steps = (
+            _OTHER_CAUSES,
+            f"{_WATCH}: tcpdump -ni any udp port {port}.",
+            (
+                f"If they do not arrive, allow UDP port {port} between the nodes in all firewalls and "
+                "security groups, and forward it if a node is behind NAT"
+            ),
         )
-        yield Problem("packets-lost", why)
+        yield Problem("packets-lost", summary, steps=steps)
     if direct := [result for result in silent if result.device not in {"", DEVICE}]:
-        why = (
-            f"probes between pod addresses get no response from {_nodes(direct)}. {_OTHER_CAUSES} tcpdump "
-            "-ni any udp port 33434. If they do not arrive, the network may drop unknown source addresses, "
-            'as most clouds do. Allow the pools there, or set mode = "vxlan" in [routes] on all nodes '
-            "(Helm: podNetwork.mode)"
+        summary = f"probes between pod addresses get no response from {_nodes(direct)}."
+        steps = (
+            _OTHER_CAUSES,
+            f"{_WATCH}: tcpdump -ni any udp port 33434.",
+            "If they do not arrive, the network may drop unknown source addresses, as most clouds do.",
+            'Allow the pools there, or set mode = "vxlan" in [routes] on all nodes (Helm: podNetwork.mode)',
         )
-        yield Problem("packets-lost", why)
+        yield Problem("packets-lost", summary, steps=steps)
     if cut_off := [result for result in results if result.is_cut_off]:
-        why = (
+        summary = (
             f"other nodes reach {_nodes(cut_off)}, but neither pod traffic nor the daemon's requests pass "
-            "between there and this node. Check the firewalls, security groups and routes between the two "
-            "nodes in both directions, because packets may be lost in only one"
+            "between there and this node."
         )
-        yield Problem("packets-lost", why)
+        step = (
+            "Check the firewalls, security groups and routes between the two nodes in both directions, "
+            "because packets may be lost in only one"
+        )
+        yield Problem("packets-lost", summary, steps=(step,))
     if large := [result for result in lost if result.small_us is not None]:
         fine = {*passing, *(result.node for result in results if result.full_us is not None)}
-        why = (
+        summary = (
             f"small packets reach {_nodes(large)}, but those of {large[0].size_bytes} bytes are lost, so "
-            f"connections hang. {_suspect_link(large, fine)} {_mtu_remedy(large, results)}"
+            "connections hang."
         )
-        yield Problem("large-packets-lost", why)
+        steps = (_suspect_link(large, fine), *_mtu_remedy(large, results))
+        yield Problem("large-packets-lost", summary, steps=steps)
 
 
 def _suspect_link(large: Sequence[ProbeResult], passing: set[str]) -> str:
@@ -149,14 +159,14 @@ def _suspect_link(large: Sequence[ProbeResult], passing: set[str]) -> str:
     return "First check the MTU of the interfaces, switch ports and VPNs between these nodes."
 
 
-def _mtu_remedy(large: Sequence[ProbeResult], results: Sequence[ProbeResult]) -> str:
+def _mtu_remedy(large: Sequence[ProbeResult], results: Sequence[ProbeResult]) -> tuple[str, ...]:
     passing = min(result.passing_bytes for result in large)
     if passing < MTU_MIN_BYTES and any(result.family == Family.V6 for result in results):
-        return f"Do not lower the MTU of pods below {MTU_MIN_BYTES} instead, because IPv6 needs that"
+        return (f"Do not lower the MTU of pods below {MTU_MIN_BYTES} instead, because IPv6 needs that",)
     change = how_to_set_mtu(passing) if passing else "set a lower mtu in [routes] (Helm: podNetwork.mtu)"
     return (
-        f"Only if the network cannot carry larger packets, {change}, and create the pods again. If the nodes "
-        "suggest different values, use the smallest"
+        f"Only if the network cannot carry larger packets, {change}, and create the pods again.",
+        "If the nodes suggest different values, use the smallest",
     )
 
 
@@ -167,24 +177,35 @@ def _diagnose_partial(lost: Sequence[ProbeResult]) -> Iterator[Problem]:
         if result.lost_protocols:
             groups.setdefault((result.lost_protocols, result.device == DEVICE), []).append(result)
     for (protocols, is_tunnelled), results in groups.items():
-        cause = "a firewall or security group between the nodes. Allow all protocols between pod addresses"
+        cause = "a firewall or security group between the nodes"
+        remedy = "Allow all protocols between pod addresses"
         if is_tunnelled:
-            cause = (
-                "faulty checksum offload in a virtual NIC, such as vmxnet3. Turn it off at both ends, and "
-                f"after each boot: ethtool -K {DEVICE} tx-checksum-ip-generic off"
+            cause = "faulty checksum offload in a virtual NIC, such as vmxnet3"
+            remedy = (
+                f"Turn it off at both ends, and after each boot: ethtool -K {DEVICE} "
+                "tx-checksum-ip-generic off"
             )
-        why = (
-            f"{protocols} packets to the pods of {_nodes(results)} are lost, although other packets pass. "
-            f"Unless another finding, such as conntrack-full, explains that, the usual cause is {cause}"
+        summary = (
+            f"{protocols} packets to the pods of {_nodes(results)} are lost, although other packets pass."
         )
-        yield Problem("packets-lost", why)
+        steps = (
+            f"Unless another finding, such as conntrack-full, explains that, the usual cause is {cause}.",
+            remedy,
+        )
+        yield Problem("packets-lost", summary, steps=steps)
     if lossy := [result for result in lost if result.is_lossy]:
-        why = (
+        summary = (
             f"more than {LOSS_MIN:.0%} of the probes to {_nodes(lossy)} keep getting lost, so connections "
-            "stall. Look for a full conntrack table, an overloaded link, or a faulty member of a bond or "
-            "ECMP route. To see the drops and errors at each end: ip -s link"
+            "stall."
         )
-        yield Problem("packets-lost", why)
+        steps = (
+            (
+                "Look for a full conntrack table, an overloaded link, or a faulty member of a bond or ECMP "
+                "route."
+            ),
+            "To see the drops and errors at each end: ip -s link",
+        )
+        yield Problem("packets-lost", summary, steps=steps)
 
 
 def _nodes(results: Sequence[ProbeResult]) -> str:

@@ -26,9 +26,13 @@ _TIMEOUT_S = 0.5
 REFUSED = Problem(
     "not-probed",
     "this host drops its own probes to the pod addresses of other nodes, so pod traffic may be blocked too",
-).with_advice(
-    "If a pool overlaps a ServiceCIDR, kube-proxy drops them. Otherwise allow the host's output from and to "
-    "pod addresses for TCP port 9 and UDP port 33434, or set `monitor_paths = false` in [routes]."
+    steps=(
+        "If a pool overlaps a ServiceCIDR, kube-proxy drops them.",
+        (
+            "Otherwise allow the host's output from and to pod addresses for TCP port 9 and UDP port 33434, "
+            "or set `monitor_paths = false` in [routes]."
+        ),
+    ),
 )
 """The finding while `PathMonitor.is_refused`."""
 

@@ -172,18 +172,34 @@ class Admission:
                 summary = (
                     f"{_describe(members[tag], source)}, so the tunnel accepts every host with that address"
                 )
-                yield Problem(_KIND, summary, members[tag].name).with_advice(
-                    "Exempt the tunnel's port from NAT, or make that node's `advertise` and `node_address` "
-                    f"agree with it. If it is intended, acknowledge `{_KIND}:{members[tag].name}`."
+                yield Problem(
+                    _KIND,
+                    summary,
+                    members[tag].name,
+                    steps=(
+                        (
+                            "Exempt the tunnel's port from NAT, or make that node's `advertise` and "
+                            "`node_address` agree with it."
+                        ),
+                        f"If it is intended, acknowledge `{_KIND}:{members[tag].name}`.",
+                    ),
                 )
         for (tag, source), claim in self._claims.items():
             if tag in members and _is_overdue(claim, now):
                 summary = (
                     f"{_describe(members[tag], source)}, and no probe confirms that, so they are dropped"
                 )
-                yield Problem(_KIND, summary, members[tag].name).with_advice(
-                    "If the address is that node's, advertise it, or let the node send ICMP errors to pods. "
-                    "Otherwise another host is sending packets in its name."
+                yield Problem(
+                    _KIND,
+                    summary,
+                    members[tag].name,
+                    steps=(
+                        (
+                            "If the address is that node's, advertise it, or let the node send ICMP errors "
+                            "to pods."
+                        ),
+                        "Otherwise another host is sending packets in its name.",
+                    ),
                 )
 
 

@@ -88,8 +88,9 @@ class TunnelSources:
                 self._probe(targets, view, prefixes)
             problems = [*admission.problems(now)]
         except OSError as error:
-            why = f"cannot close the tunnel to other hosts: {error.strerror}. The kernel needs nftables"
-            problems = [Problem("firewall-incomplete", why)]
+            summary = f"cannot close the tunnel to other hosts: {error.strerror}."
+            step = "The kernel needs nftables"
+            problems = [Problem("firewall-incomplete", summary, steps=(step,))]
         self._log.update_all("tunnel sources", {problem.detail: problem for problem in problems})
 
     def _run_round(self, now: float) -> Collection[str]:

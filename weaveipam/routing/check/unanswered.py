@@ -24,12 +24,6 @@ from weaveipam.routing.services.node_probe import Target
 
 _WAITS_S = (0.02, 0.5, 0.5, 1.0, 1.0)
 """Seconds to wait after each request. An access point delays broadcasts, and an address may be moving."""
-_WHY = (
-    "{node} announces this address, but requests for it from another node get no response, although those "
-    "for {node} itself do. So new clients cannot reach it. Some Wi-Fi chips, such as a Raspberry Pi's, "
-    "withhold such requests: set services: local in the pool, or run `ip link set INTERFACE promisc on` on "
-    "the nodes. Otherwise look for ARP suppression, port security or MLD snooping in the network"
-)
 
 
 class _Sample(NamedTuple):
@@ -47,11 +41,7 @@ def unanswered_findings(
     with suppress(OSError):
         silent = _find_silent({probe for it in samples for probe in (it.probe, it.control)})
         return [
-            LoggedProblem(
-                "service-address-unanswered",
-                _WHY.format(node=choice.node),
-                fields={"address": str(choice.address)},
-            )
+            _describe(choice)
             for choice, probe, control in samples
             if probe in silent and control not in silent and choice == read_choices().get(choice.address)
         ]
@@ -92,3 +82,20 @@ def _find_silent(probes: set[Probe]) -> set[Probe]:
             heard = {address for opened in sockets.values() for address, _ in opened.responses()}
             probes = {probe for probe in probes if probe.address not in heard}
     return probes
+
+
+def _describe(choice: Choice) -> Problem:
+    summary = (
+        f"{choice.node} announces this address, but requests for it from another node get no response, "
+        f"although those for {choice.node} itself do."
+    )
+    steps = (
+        "So new clients cannot reach it.",
+        (
+            "Some Wi-Fi chips, such as a Raspberry Pi's, withhold such requests: set services: local in the "
+            "pool, or run `ip link set INTERFACE promisc on` on the nodes."
+        ),
+        "Otherwise look for ARP suppression, port security or MLD snooping in the network",
+    )
+    services, fields = tuple(choice.services.split()), {"address": str(choice.address)}
+    return LoggedProblem("service-address-unanswered", summary, steps=steps, services=services, fields=fields)

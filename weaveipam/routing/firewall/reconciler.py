@@ -233,23 +233,21 @@ def _describe_failure(chain: Chain, inputs: FirewallInputs, error: Exception) ->
         effect = "the kernel needs the modules xt_TEE and xt_hl"
         return effect, Report.warning("connections-not-passed", why=f"{effect}. {cause}")
     problem = _classify_failure(chain, inputs, error)
-    return problem.detail, replace(problem, detail=f"{problem.detail}. {cause}")
+    return problem.detail, replace(problem, steps=(*problem.steps, cause))
 
 
 def _classify_failure(chain: Chain, inputs: FirewallInputs, error: Exception) -> Problem:
     if isinstance(error, OSError | IptablesBusyError):
         return Problem("firewall-incomplete", "the iptables rules cannot be updated at the moment")
-    reason = f"because iptables rules cannot be installed. {INSTALL_MODULES}"
-    if chain.name == MASQUERADE:
-        return Problem("masquerade-missing", f"pods on this node reach nothing outside the cluster, {reason}")
-    if chain.name == SERVICES:
-        effect = "the host's ports, such as SSH, are open on Service addresses"
-        return Problem("port-filter-missing", f"{effect}, {reason}")
     has_pool = any(prefix.version == chain.version for prefix in inputs.prefixes)
-    if chain.name in {THIS_NODE, OTHER_NODES} and has_pool:
-        effect = "pods on this node can reach the gossip and tunnel ports"
-        return Problem("port-filter-missing", f"{effect}, {reason}")
-    return Problem("firewall-incomplete", f"the firewall is incomplete, {reason}")
+    kind, effect = "firewall-incomplete", "the firewall is incomplete"
+    if chain.name == MASQUERADE:
+        kind, effect = "masquerade-missing", "pods on this node reach nothing outside the cluster"
+    elif chain.name == SERVICES:
+        kind, effect = "port-filter-missing", "the host's ports, such as SSH, are open on Service addresses"
+    elif chain.name in {THIS_NODE, OTHER_NODES} and has_pool:
+        kind, effect = "port-filter-missing", "pods on this node can reach the gossip and tunnel ports"
+    return Problem(kind, f"{effect}, because iptables rules cannot be installed", steps=INSTALL_MODULES)
 
 
 def try_forwarding(version: int) -> None:

@@ -55,10 +55,11 @@ def enable_forwarding(versions: Collection[int], uplinks: Collection[int], log: 
             elif version == Family.V6 and (kept := _adopt_new_devices(settings, uplinks)):
                 log(Report.info("forwarding-changed", setting=name, accept_ra=" ".join(kept)))
         except OSError as error:
-            why = f"cannot change {error.filename or name}: {error.strerror}. Set {name}=1 on the host"
+            summary = f"cannot change {error.filename or name}: {error.strerror}"
+            step = f"Set {name}=1 on the host"
             if version == Family.V6:
-                why += ", after you have set accept_ra=2 on each device that relies on router advertisements"
-            report = Problem("forwarding-off", why)
+                step += ", after you have set accept_ra=2 on each device that relies on router advertisements"
+            report = Problem("forwarding-off", summary, steps=(step,))
         log.update(name, report)
     # A new device inherits the setting of `default`. If this write fails, `check --network` reports the
     # tunnel.

@@ -88,8 +88,9 @@ class KubeRouterCleanup:
                 self._log(Report.info("kube-router-rules-removed", chains=len(chains)))
         except (OSError, IptablesError) as error:
             if self._chains:
-                why = f"cannot delete the rules that kube-router has left: {error}. Reboot the node"
-                self._log.update("kube-router", Problem("firewall-incomplete", why))
+                summary = f"cannot delete the rules that kube-router has left: {error}."
+                step = "Reboot the node"
+                self._log.update("kube-router", Problem("firewall-incomplete", summary, steps=(step,)))
         else:
             self._log.update("kube-router", None)
 

@@ -115,15 +115,22 @@ class PodRoutes:
         """Returns the problems that an operator needs to know about. Safe to call from any thread."""
         lasting = [problem for problem, since in self._problems.items() if now >= since + REPORT_DELAY_S]
         problems: list[Problem] = [
-            LoggedProblem(it.kind, it.detail, it.subject, level=Level.ERROR) for it in lasting
+            LoggedProblem(
+                it.kind, it.summary, it.subject, steps=it.steps, addresses=it.addresses, level=Level.ERROR
+            )
+            for it in lasting
         ]
         if now < self._recurred_at + FINDING_TTL_S:
-            why = (
-                "another program keeps deleting routes to pods on this host. They are restored, but packets "
-                "are lost meanwhile. Make it leave the devices veth* alone. For NetworkManager, add "
-                "unmanaged-devices+=interface-name:veth* to the section [keyfile] of its configuration"
+            summary = "another program keeps deleting routes to pods on this host."
+            steps = (
+                "They are restored, but packets are lost meanwhile.",
+                "Make it leave the devices veth* alone.",
+                (
+                    "For NetworkManager, add unmanaged-devices+=interface-name:veth* to the section "
+                    "[keyfile] of its configuration"
+                ),
             )
-            problems.append(Problem("pod-routes-deleted", why))
+            problems.append(Problem("pod-routes-deleted", summary, steps=steps))
         return problems
 
     def _report_departures(self, before: Collection[LinkPart], remaining: Collection[LinkPart]) -> None:
@@ -173,7 +180,8 @@ class PodRoutes:
 def _unrestored(route: LinkPart, device: str, error: OSError) -> Problem:
     cause = f"cannot restore the route to the pod with {route.address} on {device}: {error.strerror}"
     advice = f"Run: ip link set {device} up" if error.errno == errno.ENETDOWN else "Restart the pod"
-    return Problem("pod-cut-off", f"{cause}. {advice}", str(route.address))
+    address = str(route.address)
+    return Problem("pod-cut-off", cause, address, steps=(advice,), addresses=(address,))
 
 
 def _never_routed(observed: Mapping[LinkPart, str]) -> list[Problem]:
@@ -182,8 +190,8 @@ def _never_routed(observed: Mapping[LinkPart, str]) -> list[Problem]:
     return [
         Problem(
             "pod-cut-off",
-            f"the pod behind {name} has no IPv{part.address.version} route, and its address is not known. "
-            f"Restart the pod. If it has terminated, run: ip link delete {name}",
+            f"the pod behind {name} has no IPv{part.address.version} route, and its address is not known.",
+            steps=("Restart the pod.", f"If it has terminated, run: ip link delete {name}"),
         )
         for part, name in observed.items()
         if (part.device, part.address.version) not in routed

@@ -100,7 +100,14 @@ def _describe(chain: PodChain, other: PortMapping, own: PortMapping) -> Problem:
         f"the chain {chain.name} of the network {chain.container.network!r} sends it to {other.target}"
     )
     command = f"{chain.iptables.program(chain.version)} -t nat -F {chain.name}"
-    return Problem("host-port-hidden", summary, chain.name).with_advice(
-        "If that network's container still runs, give one of the two another host port. Otherwise, delete "
-        f"the chain's rules with `{command}`. Also remove the chain from any saved iptables rules."
+    return Problem(
+        "host-port-hidden",
+        summary,
+        chain.name,
+        steps=(
+            "If that network's container still runs, give one of the two another host port.",
+            f"Otherwise, delete the chain's rules with `{command}`.",
+            "Also remove the chain from any saved iptables rules.",
+        ),
+        addresses=(str(own.target),),
     )

@@ -93,11 +93,11 @@ class PolicyFollower:
                 change()
             except OSError as error:
                 self._table.close()
-                why = (
-                    f"the kernel rejected the rules for NetworkPolicies: {error.strerror or error}. Isolated "
-                    "pods cannot start on this node. Its kernel needs the modules nf_tables, nft_ct and "
-                    "nft_fib_inet"
+                summary = f"the kernel rejected the rules for NetworkPolicies: {error.strerror or error}."
+                steps = (
+                    "Isolated pods cannot start on this node.",
+                    "Its kernel needs the modules nf_tables, nft_ct and nft_fib_inet",
                 )
-                problem = LoggedProblem(POLICY_RULES_MISSING, why, level=Level.ERROR)
+                problem = LoggedProblem(POLICY_RULES_MISSING, summary, steps=steps, level=Level.ERROR)
             self._log.update("policies", problem)
             return problem is None

@@ -128,18 +128,16 @@ def _precedes(own: Candidate, new: Candidate) -> bool:
 
 def refusal(address: Address) -> str:
     """Returns the message that explains why this node does not add an address, and what to configure."""
-    return f"{_RISK}. {_advice(address.version)}"
+    return ". ".join((_RISK, *_advice(address.version)))
 
 
 def risk_finding(address: Address, usual: str, device: str) -> Problem:
     """Returns the warning for an address on `device` that Calico could choose on its `usual` device."""
-    why = f"{_RISK}, so it will not be added to {usual} again. {_advice(address.version)}"
+    summary, steps = f"{_RISK}, so it will not be added to {usual} again", _advice(address.version)
     if device != usual:
-        why = (
-            f"{_RISK} on {usual}, so it is on {device}. {_advice(address.version)}. "
-            f"Or make your BGP daemon export {device}, and set routes.service_device to that name"
-        )
-    return LoggedProblem("calico-autodetection", why, fields={"address": str(address)})
+        summary = f"{_RISK} on {usual}, so it is on {device}"
+        steps += (f"Or make your BGP daemon export {device}, and set routes.service_device to that name",)
+    return LoggedProblem("calico-autodetection", summary, steps=steps, fields={"address": str(address)})
 
 
 def tunnel_findings(detections: Iterable[Detection], addresses: Collection[Address]) -> list[Problem]:
@@ -148,7 +146,8 @@ def tunnel_findings(detections: Iterable[Detection], addresses: Collection[Addre
     return [
         LoggedProblem(
             "calico-autodetection",
-            f"{_RISK} on {TUNNEL_DEVICE}. {_advice(address.version)}",
+            f"{_RISK} on {TUNNEL_DEVICE}.",
+            steps=_advice(address.version),
             fields={"address": str(address)},
         )
         for address in addresses
@@ -156,7 +155,7 @@ def tunnel_findings(detections: Iterable[Detection], addresses: Collection[Addre
     ]
 
 
-def _advice(version: int) -> str:
+def _advice(version: int) -> tuple[str, ...]:
     """Returns advice on the Calico setting that makes all our addresses of an IP version safe."""
     variable = {4: "IP_AUTODETECTION_METHOD", 6: "IP6_AUTODETECTION_METHOD"}[version]
     # The operator rejects two methods, so the patch replaces the whole object, including `firstFound`.
@@ -167,5 +166,5 @@ def _advice(version: int) -> str:
         f"`kubectl patch installations.operator.tigera.io default --type json -p '{patch}'`"
     )
     if variable.startswith("IP6"):
-        advice += ". Before that, give each kubelet an IPv6 address in --node-ip"
-    return advice
+        return advice, "Before that, give each kubelet an IPv6 address in --node-ip"
+    return (advice,)

@@ -96,11 +96,17 @@ class ConflictWatch:
 
 
 def _conflict_finding(choice: Choice, hardware: str) -> Problem:
-    why = (
-        f"the host {hardware} also uses this address, so clients may reach that host instead of the Service. "
-        "Give that host another address, and exclude the pool from your DHCP server's range. If that host "
-        "is a router with proxy ARP, set routes.probe = false instead"
+    summary = (
+        f"the host {hardware} also uses this address, so clients may reach that host instead of the Service."
+    )
+    steps = (
+        "Give that host another address, and exclude the pool from your DHCP server's range.",
+        "If that host is a router with proxy ARP, set routes.probe = false instead",
     )
     return LoggedProblem(
-        "service-address-conflict", why, fields={"address": str(choice.address), "services": choice.services}
+        "service-address-conflict",
+        summary,
+        steps=steps,
+        services=tuple(choice.services.split()),
+        fields={"address": str(choice.address), "services": choice.services},
     )

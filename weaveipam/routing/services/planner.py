@@ -266,6 +266,9 @@ class Planner:
         reasons = {address: why for address, why in unannounced.items() if now >= self._unannounced[address]}
         reasons |= {address: why for address, (_, why) in self.failures.items()}
         for address, why in reasons.items():
-            yield LoggedProblem("address-not-announced", why, fields={"address": str(address)})
+            services = tuple(choices[address].services.split()) if address in choices else ()
+            yield LoggedProblem(
+                "address-not-announced", why, services=services, fields={"address": str(address)}
+            )
         for _, why in self._stuck.values():
             yield LoggedProblem("kernel-refused", why, level=Level.ERROR)

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from ring.address import format_range
 from weaveipam.config.cluster_facts import TEMPLATE_LABEL
-from weaveipam.core.protocol.findings import BGP_STATUS_UNKNOWN, Problem
+from weaveipam.core.protocol.findings import BGP_STATUS_UNKNOWN, CONCERNED_MAX, Problem
 from weaveipam.core.protocol.fitness import NETWORK_UNAVAILABLE, NOT_ADVERTISING, Fault
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.kubernetes.bgp.templates import Template, available_prefixes, uncovered
@@ -33,9 +33,10 @@ only every two minutes.
 ADDRESSES_MAX = 20
 """The most addresses that a fault lists, because it is gossiped."""
 _UNAVAILABLE = Fault(NETWORK_UNAVAILABLE, "has the condition NetworkUnavailable", "broken", mode="bgp")
-_STATES_UNKNOWN = (
-    "the state of the BGP sessions is unknown, because the daemons cannot list BGPSessionStates. Upgrade "
-    "FRR-K8s to 0.0.18 or later, which MetalLB 0.15 includes"
+_STATES_UNKNOWN = Problem(
+    BGP_STATUS_UNKNOWN,
+    "the state of the BGP sessions is unknown, because the daemons cannot list BGPSessionStates.",
+    steps=("Upgrade FRR-K8s to 0.0.18 or later, which MetalLB 0.15 includes",),
 )
 
 
@@ -93,7 +94,7 @@ class Health:
         down = {peer: states.get(peer) for peer, at in self._down_at.items() if at <= now}
         unknown = []
         if down and seen.session_states is None:
-            down, unknown = {}, [Problem(BGP_STATUS_UNKNOWN, _STATES_UNKNOWN)]
+            down, unknown = {}, [_STATES_UNKNOWN]
         advertised = {address for peer, addresses in sessions if peer not in down for address in addresses}
         refusals = dict(seen.refusals)
         if seen.failure:
@@ -113,38 +114,43 @@ class Health:
         )
 
     def _refusal_finding(self, name: str, error: str) -> Problem:
-        advice = "Correct the template, its Secret or a conflicting FRRConfiguration, or start the webhook"
+        advice = ("Correct the template, its Secret or a conflicting FRRConfiguration, or start the webhook",)
         cause = f"the routes of {self._me} may not follow the Services, because {error.rstrip('.')}"
-        return Problem("bgp-copy-refused", f"{cause}. {advice}", name, advice=advice)
+        return Problem("bgp-copy-refused", cause, name, steps=advice)
 
     def _session_finding(self, peer: Peer, state: str | None, *, is_frr_down: bool) -> Problem:
         if is_frr_down:
             cause = f"{self._me} has no BGP session with {peer}, because FRR is not running there"
-            advice = "See the log of the container frr in that node's FRR-K8s pod"
+            advice: tuple[str, ...] = ("See the log of the container frr in that node's FRR-K8s pod",)
         elif state:
             cause = f"the BGP session of {self._me} with {peer} is in the state {state}"
-            advice = "Compare the addresses, AS numbers and password with those on the router"
+            advice = ("Compare the addresses, AS numbers and password with those on the router",)
         else:
             cause = f"FRR-K8s reports no BGP session of {self._me} with {peer}"
             advice = (
-                "If it has no pod there, let it tolerate the node's taints, or exclude the node in the "
-                f"template's nodeSelector. Otherwise see `kubectl get frrnodestate {self._me} -o yaml`"
+                (
+                    "If it has no pod there, let it tolerate the node's taints, or exclude the node in the "
+                    "template's nodeSelector."
+                ),
+                f"Otherwise see `kubectl get frrnodestate {self._me} -o yaml`",
             )
-        return Problem("bgp-session-down", f"{cause}. {advice}", str(peer), advice=advice)
+        return Problem("bgp-session-down", cause, str(peer), steps=advice)
 
 
 def _setup_findings(wanted: Advertising, seen: Observation) -> Iterator[Problem]:
     if seen.why_unavailable:
-        if names := listed([pool.name for pool in wanted.pools]):
-            yield Problem("bgp-unavailable", f"no node can advertise pool {names}: {seen.why_unavailable}")
+        if names := tuple(pool.name for pool in wanted.pools):
+            summary = f"no node can advertise pool {listed(names)}: {seen.why_unavailable}"
+            yield Problem("bgp-unavailable", summary, pools=names[:CONCERNED_MAX])
         return
     for pool in wanted.pools:
         if ranges := listed([format_range(*entry) for entry in uncovered(pool, seen.templates)]):
-            detail = (
-                f"no BGP template lists {ranges} of pool {pool.name}. Add the pool to the prefixes of an "
-                f"FRRConfiguration whose nodeSelector requires the label {TEMPLATE_LABEL}"
+            summary = f"no BGP template lists {ranges} of pool {pool.name}."
+            step = (
+                "Add the pool to the prefixes of an FRRConfiguration whose nodeSelector requires the label "
+                f"{TEMPLATE_LABEL}"
             )
-            yield Problem("bgp-pool-uncovered", detail, pool.name)
+            yield Problem("bgp-pool-uncovered", summary, pool.name, steps=(step,), pools=(pool.name,))
 
 
 def _faults(wanted: Collection[str], advertised: Collection[str], why: str) -> Iterator[Fault]:

@@ -32,7 +32,7 @@ SETTLE_S = 3.0
 """Seconds to wait before rechecking suspects, so that a kubelet or the controller can report a change."""
 SUSPECTS_MAX = 100
 """The maximum number of suspects that one audit rechecks and reports. Duplicate IPs take priority."""
-_CAUSE_FIRST = "If cni-not-first is reported too, fix that first. "
+_CAUSE_FIRST = "If cni-not-first is reported too, fix that first."
 _ADDRESSES_PER_TURN = 1000
 """The number of addresses that are compared before yielding to the daemon's other clients."""
 
@@ -125,22 +125,26 @@ def _make_findings(suspects: Sequence[Suspect]) -> Iterator[ClusterProblem]:
             unallocated.setdefault(first.node, {})[f"{address} of {first}"] = first
             continue
         cure = (
-            f"{_CAUSE_FIRST}Run `weaveipam lookup {format_address(first.family, first.address)}` to see "
-            "whose address it is, and recreate the other pods or Services."
+            _CAUSE_FIRST,
+            (
+                f"Run `weaveipam lookup {format_address(first.family, first.address)}` to see whose address it "
+                "is, and recreate the other pods or Services."
+            ),
         )
         cause = f"Kubernetes reports {address} for {listed([*map(str, suspect.uses)])}."
         nodes = tuple(sorted({use.node for use in suspect.uses} - {""}))
-        yield _about(ClusterProblem(DUPLICATE, cause, nodes=nodes), suspect.uses).with_advice(cure)
+        yield _about(ClusterProblem(DUPLICATE, cause, steps=cure, nodes=nodes), suspect.uses)
     for node, uses in sorted(unallocated.items()):
-        cure = (
-            f"{_CAUSE_FIRST if node else ''}Recreate these {'pods' if node else 'Services'}. If another IPAM "
-            "has assigned the addresses, import them or exclude them from the pool."
-        )
+        other_ipam = "If another IPAM has assigned the addresses, import them or exclude them from the pool."
+        steps = (_CAUSE_FIRST, "Recreate these pods.", other_ipam)
         if not node:
-            cure += " For a Service of another loadBalancerClass, follow the advice in its events instead."
+            other_class = (
+                "For a Service of another loadBalancerClass, follow the advice in its events instead."
+            )
+            steps = ("Recreate these Services.", other_ipam, other_class)
         cause = f"Addresses are in use but not allocated, so they can be assigned again: {listed([*uses])}."
-        finding = ClusterProblem(UNALLOCATED, cause, nodes=(node,) if node else ())
-        yield _about(finding, [*uses.values()]).with_advice(cure)
+        finding = ClusterProblem(UNALLOCATED, cause, steps=steps, nodes=(node,) if node else ())
+        yield _about(finding, [*uses.values()])
 
 
 def _about(finding: ClusterProblem, uses: Sequence[Use]) -> ClusterProblem:

@@ -44,8 +44,8 @@ def _unknown_finding(names: Sequence[str]) -> ClusterProblem:
         f"It is unknown whether any node advertises {'Services' if names[1:] else 'Service'} "
         f"{listed(names)}, because the daemon is down on every node that could."
     )
-    cure = "Run `weaveipam announcements` to see the nodes, and start their daemons."
-    return ClusterProblem(BGP_STATUS_UNKNOWN, cause, services=tuple(names)).with_advice(cure)
+    cure = ("Run `weaveipam announcements` to see the nodes, and start their daemons.",)
+    return ClusterProblem(BGP_STATUS_UNKNOWN, cause, steps=cure, services=tuple(names))
 
 
 def _denied_finding() -> ClusterProblem:
@@ -53,8 +53,8 @@ def _denied_finding() -> ClusterProblem:
         "The daemons have no permission to watch Services or EndpointSlices. Nodes keep announcing the "
         "addresses that they know, but miss new Services and changes of endpoints."
     )
-    cure = f"{APPLY}, to restore the ClusterRoleBinding {BINDING}."
-    return ClusterProblem(SERVICES_UNWATCHED, cause).with_advice(cure)
+    cure = (f"{APPLY}, to restore the ClusterRoleBinding {BINDING}.",)
+    return ClusterProblem(SERVICES_UNWATCHED, cause, steps=cure)
 
 
 def _outage_findings(outages: Sequence[Announcement]) -> list[ClusterProblem]:
@@ -63,7 +63,7 @@ def _outage_findings(outages: Sequence[Announcement]) -> list[ClusterProblem]:
     for entry in outages:
         by_reason.setdefault(entry["why"], []).append(entry)
     groups = sorted(by_reason.items(), key=lambda group: len(_services(group[1])), reverse=True)
-    cure = "Run `weaveipam announcements` to see each address."
+    cure = ("Run `weaveipam announcements` to see each address.",)
     findings = [
         replace(_finding(_services(entries), why, cure, entries[0]["reason"]), causes=_causes(why, entries))
         for why, entries in groups[:FINDINGS_MAX]
@@ -98,10 +98,10 @@ async def _disabled_findings(client: Client) -> list[ClusterProblem]:
 
     names = sorted(item["name"] for item in await list_load_balancers(client, keep))
     why = "the daemons have no permission to watch Services"
-    return [_finding(names, why, f"{ENABLE} {_CLEAR}")] if names else []
+    return [_finding(names, why, (ENABLE, _CLEAR))] if names else []
 
 
-def _finding(names: Sequence[str], why: str, cure: str, reason: str = "") -> ClusterProblem:
+def _finding(names: Sequence[str], why: str, cure: tuple[str, ...], reason: str = "") -> ClusterProblem:
     verb = "can serve" if reason == "NoFitNode" else "announces"
     cause = f"No node {verb} {'Services' if names[1:] else 'Service'} {listed(names)}: {why}."
-    return ClusterProblem(SERVICE_UNANNOUNCED, cause, services=tuple(names)).with_advice(cure)
+    return ClusterProblem(SERVICE_UNANNOUNCED, cause, steps=cure, services=tuple(names))

@@ -158,8 +158,8 @@ async def scan_cluster(
 
 def api_failure_finding(cause: str) -> ClusterProblem:
     """Returns the finding for a check that could not run because an API request failed or timed out."""
-    cure = "See whether the API server works, and whether this node reaches it through kube-proxy."
-    return ClusterProblem(UNCHECKED, cause).with_advice(cure)
+    cure = ("See whether the API server works, and whether this node reaches it through kube-proxy.",)
+    return ClusterProblem(UNCHECKED, cause, steps=cure)
 
 
 def _failure_findings(failures: dict[str, Exception], namespace: str) -> Iterator[ClusterProblem]:
@@ -170,13 +170,16 @@ def _failure_findings(failures: dict[str, Exception], namespace: str) -> Iterato
     cause = f"This daemon could not check {', '.join(parts)}: {failures[parts[0]]}"
     if any(isinstance(error, UnauthorizedError) for error in failures.values()):
         cure = (
-            f"Run `kubectl -n {namespace} rollout restart daemonset/{DAEMON_SET} deployment/{NAME}`, because "
-            "the pod's token is no longer valid, as happens when its ServiceAccount is re-created."
+            (
+                f"Run `kubectl -n {namespace} rollout restart daemonset/{DAEMON_SET} deployment/{NAME}`, "
+                "because the pod's token is no longer valid, as happens when its ServiceAccount is "
+                "re-created."
+            ),
         )
-        yield ClusterProblem(UNCHECKED, cause).with_advice(cure)
+        yield ClusterProblem(UNCHECKED, cause, steps=cure)
     elif all(isinstance(error, ForbiddenError) for error in failures.values()):
-        cure = f"{APPLY}, because the daemons lack an RBAC permission."
-        yield ClusterProblem(UNCHECKED, cause).with_advice(cure)
+        cure = (f"{APPLY}, because the daemons lack an RBAC permission.",)
+        yield ClusterProblem(UNCHECKED, cause, steps=cure)
     else:
         yield api_failure_finding(cause)
 
@@ -185,8 +188,8 @@ def _incompatible_findings(releases: Mapping[str, str]) -> Iterator[ClusterProbl
     """Yields a finding if a rollout has skipped a release. `releases` is `Members.incompatible`."""
     if releases:
         cause = f"The cluster is partitioned, because {describe_incompatible(releases)}."
-        cure = f"{UPGRADE_ADVICE.capitalize()}."
-        yield ClusterProblem(NO_ANSWER, cause, nodes=tuple(releases)).with_advice(cure)
+        cure = (f"{UPGRADE_ADVICE.capitalize()}.",)
+        yield ClusterProblem(NO_ANSWER, cause, steps=cure, nodes=tuple(releases))
 
 
 def _earlier_identity_findings(members: Members) -> Iterator[ClusterProblem]:
@@ -200,12 +203,14 @@ def _earlier_identity_findings(members: Members) -> Iterator[ClusterProblem]:
         for name, _, rest in (text.rpartition("#") for text in members.earlier_identities)
     )
     cure = (
-        f"Once no pod on {listed(names)} has an address from an earlier identity, run "
-        f"`weaveipam peer remove {' '.join(arguments)}`."
+        (
+            f"Once no pod on {listed(names)} has an address from an earlier identity, run `weaveipam peer "
+            f"remove {' '.join(arguments)}`."
+        ),
     )
     identities = listed(members.earlier_identities)
     cause = f"An earlier identity, such as one left by a lost disk, was never removed: {identities}."
-    yield ClusterProblem(NO_ANSWER, cause, nodes=names).with_advice(cure)
+    yield ClusterProblem(NO_ANSWER, cause, steps=cure, nodes=names)
 
 
 def _add_pending_removals(findings: list[ClusterProblem], members: Members) -> Iterator[ClusterProblem]:
@@ -223,7 +228,7 @@ def _add_pending_removals(findings: list[ClusterProblem], members: Members) -> I
             )
             yield replace(
                 finding,
-                detail=f"{finding.summary} {note} {finding.advice}",
+                summary=f"{finding.summary} {note}",
                 nodes=(*finding.nodes, *removals),
             )
             removals = ()

@@ -33,7 +33,7 @@ class ControllerState(NamedTuple):
     """
 
     has_leader: bool = False
-    cure: str = ""
+    cure: tuple[str, ...] = ()
     """How to fix the controller if it has no leader and none is expected soon. Otherwise empty."""
     why: str = ""
     """Why there is no leader, as a clause that ends a sentence."""
@@ -53,17 +53,20 @@ async def read_controller(client: Client) -> ControllerState:
     is_scaled_down = deployment is not None and deployment["spec"].get("replicas") == 0
     holder, renewed_s = (lease or {}).get("holderIdentity"), seconds_since((lease or {}).get("renewTime"))
     if deployment is None and lease is None:
-        return ControllerState(cure=f"{APPLY}.", why=f"there is no Deployment {NAME}", is_installed=False)
+        return ControllerState(cure=(f"{APPLY}.",), why=f"there is no Deployment {NAME}", is_installed=False)
     if holder and not is_scaled_down and abs(renewed_s) < LEADER_CHANGE_S:
         return ControllerState(has_leader=True)
     if (holder or not is_scaled_down) and await _wait_for_renewal(client, lease):
         return ControllerState(has_leader=True)
     kubectl = f"kubectl -n {namespace}"
     if deployment is None:
-        cure = f"{APPLY}. If you want no controller, run `{kubectl} delete lease {NAME}`."
+        cure: tuple[str, ...] = (
+            f"{APPLY}.",
+            f"If you want no controller, run `{kubectl} delete lease {NAME}`.",
+        )
         return ControllerState(cure=cure, why=f"there is no Deployment {NAME}")
     if is_scaled_down:
-        cure = f"Run `{kubectl} scale deployment {NAME} --replicas=2`."
+        cure = (f"Run `{kubectl} scale deployment {NAME} --replicas=2`.",)
         return ControllerState(cure=cure, why="its Deployment is scaled to 0")
     return await explain(client, deployment, lease)
 
@@ -85,8 +88,8 @@ async def explain(client: Client, deployment: Object, lease: Object | None) -> C
         return ControllerState(cure=cure, why=f"its pod {state}")
     log = f"`kubectl -n {namespace} logs {pod.name}`"
     if lease is not None:
-        return ControllerState(cure=f"Correct the error in {log}.", why="its pod does not renew the Lease")
-    cure = f"{APPLY}. If that does not help, see {log}."
+        return ControllerState(cure=(f"Correct the error in {log}.",), why="its pod does not renew the Lease")
+    cure = (f"{APPLY}.", f"If that does not help, see {log}.")
     return ControllerState(cure=cure, why=f"its pod runs, but there is no Lease {NAME}")
 
 

@@ -48,7 +48,7 @@ async def _unenforced_findings(client: Client, *, migrating: bool) -> list[Clust
             "that of new pods, and of an IP family in which the node has no address."
         )
         cure = policies.advice(client.access.namespace, migrating=False)
-        return [ClusterProblem(POLICIES, cause).with_advice(f"{cure}.")]
+        return [ClusterProblem(POLICIES, cause, steps=cure)]
     # Flannel never enforced the policies, and it is safe to enable them only after the migration.
     if migrating and await _is_old_network_flannel(client):
         return []
@@ -56,7 +56,7 @@ async def _unenforced_findings(client: Client, *, migrating: bool) -> list[Clust
     where = " on switched nodes" if migrating else ""
     cure = policies.advice(client.access.namespace, migrating=migrating)
     cause = f"{what} no effect{where}, because no enforcer is enabled."
-    return [ClusterProblem(POLICIES, cause).with_advice(f"{cure}.")]
+    return [ClusterProblem(POLICIES, cause, steps=cure)]
 
 
 async def _redundancy_findings(client: Client, *, migrating: bool) -> list[ClusterProblem]:
@@ -76,8 +76,8 @@ async def _redundancy_findings(client: Client, *, migrating: bool) -> list[Clust
     else:
         return []
     cause = f"weaveipam enforces NetworkPolicies on all nodes, so {whose} only slows traffic down."
-    finding = ClusterProblem(REDUNDANT, cause, causes=_NOT_ENFORCING)
-    return [finding.with_advice(f"{cure} Each node then deletes kube-router's rules.")]
+    steps = (cure, "Each node then deletes kube-router's rules.")
+    return [ClusterProblem(REDUNDANT, cause, causes=_NOT_ENFORCING, steps=steps)]
 
 
 def _is_rolled_out(daemons: Object) -> bool:

@@ -34,14 +34,20 @@ async def migration_findings(
     pods = sorted(item["old"] for item in listing.items if item["old"])
     if not nodes and not pods:
         return []
-    cure = f"Keep the old network running. Drain each remaining node, label it {LABEL}=true, and reboot it."
+    cure = (
+        "Keep the old network running.",
+        f"Drain each remaining node, label it {LABEL}=true, and reboot it.",
+    )
     if not nodes:
         cure = (
-            "Keep the old network running, and recreate the remaining pods. If they get old addresses again, "
-            "set podNetwork.cniConfDir and podNetwork.cniBinDir to the container runtime's directories."
+            "Keep the old network running, and recreate the remaining pods.",
+            (
+                "If they get old addresses again, set podNetwork.cniConfDir and podNetwork.cniBinDir to the "
+                "container runtime's directories."
+            ),
         )
     cause = f"Still on the old network: {_format_count(nodes, 'node')} and {_format_count(pods, 'pod')}."
-    return [ClusterProblem(PENDING, cause).with_advice(cure)]
+    return [ClusterProblem(PENDING, cause, steps=cure)]
 
 
 def _name_if_unmigrated(pod: Object, pools: Collection[Pool]) -> str:

@@ -148,11 +148,13 @@ async def excluded_findings(
     if not names:
         return []
     cure = (
-        f"Compare the taints and labels in `kubectl describe node {names[0]}` with the tolerations and the "
-        f"node selector in `kubectl -n {namespace} describe daemonset/{DAEMON_SET}`."
+        (
+            f"Compare the taints and labels in `kubectl describe node {names[0]}` with the tolerations and "
+            f"the node selector in `kubectl -n {namespace} describe daemonset/{DAEMON_SET}`."
+        ),
     )
     cause = f"No pod can get a network on {listed(names)}, because the DaemonSet has no pod there."
-    return [ClusterProblem(DAEMON_MISSING, cause, nodes=names).with_advice(cure)]
+    return [ClusterProblem(DAEMON_MISSING, cause, steps=cure, nodes=names)]
 
 
 def _if_without_network(new_s: float, node: Object) -> Object:
@@ -225,11 +227,11 @@ def findings(
         if more:
             cause += f" {len(more)} more members are not responding, and were not inspected."
         kind = NO_ANSWER if is_member else DAEMON_MISSING
-        yield ClusterProblem(kind, cause, nodes=(*names, *more), pools=pools).with_advice(cure)
+        yield ClusterProblem(kind, cause, steps=cure, nodes=(*names, *more), pools=pools)
     if newcomers.without_pod:
         cure, _ = advice(PodState(Phase.MISSING), f"daemonset/{DAEMON_SET}", namespace)
         cause = f"The DaemonSet has no pod for {newcomers.without_pod} of its nodes. {_EFFECT}"
-        yield ClusterProblem(DAEMON_MISSING, cause).with_advice(cure)
+        yield ClusterProblem(DAEMON_MISSING, cause, steps=cure)
 
 
 def _describe_blocked(pools: Sequence[str]) -> str:
@@ -243,7 +245,7 @@ def _describe_blocked(pools: Sequence[str]) -> str:
 
 def _diagnose_pods(
     pod: PodState, nodes: Sequence[str], namespace: str, *, is_member: bool
-) -> tuple[str, str]:
+) -> tuple[tuple[str, ...], str]:
     """
     Returns the remedy and the cause for hosts that are running.
 
@@ -256,11 +258,14 @@ def _diagnose_pods(
         cure, state = advice(pod, f"daemonset/{DAEMON_SET}", namespace)
         return cure, f"No daemon runs on {names}: its pod {state}. {_EFFECT}"
     if not is_member:
-        cure = f"See what it waits for: `{plugin} status`."
+        cure = (f"See what it waits for: `{plugin} status`.",)
         return cure, f"The daemon on {names} is running, but is not a member. {_EFFECT}"
     cure = (
-        f"Run `{plugin} check`. If that shows no cause, see "
-        f"`{kubectl} logs {pod.name} -c weaveipam`, and look for {unreachable_causes(_PORT)}."
+        f"Run `{plugin} check`.",
+        (
+            f"If that shows no cause, see `{kubectl} logs {pod.name} -c weaveipam`, and look for "
+            f"{unreachable_causes(_PORT)}."
+        ),
     )
     caveat = "Kubernetes needs a minute to notice that a host is down."
     return (
@@ -269,29 +274,30 @@ def _diagnose_pods(
     )
 
 
-def _diagnose_hosts(host: Host, names: Sequence[str], *, has_controller: bool) -> tuple[str, str]:
+def _diagnose_hosts(host: Host, names: Sequence[str], *, has_controller: bool) -> tuple[tuple[str, ...], str]:
     """Returns the remedy and the cause for hosts that may be down."""
     arguments, is_one = shlex.join(names), len(names) == 1
     hosts, nodes_are = ("the host", "its Node is") if is_one else ("the hosts", "their Nodes are")
     remove = f"`weaveipam peer remove {arguments}`"
-    first_step = (
-        f"First check the console of {hosts}. If a host is running, repair its daemon or its network: look "
-        f"for {unreachable_causes(_PORT)}. {REMOVAL_RISK}."
+    first_steps = (
+        f"First check the console of {hosts}.",
+        f"If a host is running, repair its daemon or its network: look for {unreachable_causes(_PORT)}.",
+        f"{REMOVAL_RISK}.",
     )
     if_down = f"Only if {hosts} {'is' if is_one else 'are'} permanently down"
     if host in {Host.NO_NODE, Host.OUT_OF_SERVICE}:
-        cure = f"{first_step} {if_down}, run {remove}."
+        cure: tuple[str, ...] = (*first_steps, f"{if_down}, run {remove}.")
         if has_controller:
             cure += (
-                " The controller does this after a minute or two only if it has seen the daemon on a Node."
+                "The controller does this after a minute or two only if it has seen the daemon on a Node.",
             )
         state = f"{nodes_are} {'gone' if host is Host.NO_NODE else 'out of service'}"
     elif host is Host.SILENT:
         taint = f"`kubectl taint node {arguments} {OUT_OF_SERVICE}=nodeshutdown:NoExecute`"
         commands = f"`kubectl delete node {arguments}` or {taint}" if has_controller else remove
-        cure = f"{first_step} Start any host that is powered off. {if_down}, run {commands}."
+        cure = (*first_steps, "Start any host that is powered off.", f"{if_down}, run {commands}.")
         state = f"Kubernetes does not hear from {hosts} either"
     else:
-        cure = f"See the state of {hosts}: `kubectl describe node {shlex.join(names[:INSPECTED_MAX])}`."
+        cure = (f"See the state of {hosts}: `kubectl describe node {shlex.join(names[:INSPECTED_MAX])}`.",)
         state = f"{nodes_are} unknown to this daemon"
     return cure, f"There is no response from {listed(names)}, and {state}."

@@ -38,22 +38,22 @@ async def key_findings(client: Client, keys: SharedKeys | None) -> list[ClusterP
     secret, kubectl = KeySecret(client), f"kubectl -n {client.access.namespace}"
     create = f"`{kubectl} create secret generic {SECRET}`"
     recheck = "Then run `weaveipam check`, which writes the cluster's key into it."
-    replace = f"Run `{kubectl} delete secret {SECRET}` and {create}. {recheck}"
+    replace = (f"Run `{kubectl} delete secret {SECRET}` and {create}.", recheck)
     try:
         content = await secret.read()
     except NotFoundError:
         cause = f"There is no Secret {SECRET}, {_EFFECT}"
-        return [ClusterProblem(KEY_MISSING, cause).with_advice(f"Run {create}. {recheck}")]
+        return [ClusterProblem(KEY_MISSING, cause, steps=(f"Run {create}.", recheck))]
     except DamagedError:
         cause = f"Secret {SECRET} has no valid key, {_EFFECT}"
-        return [ClusterProblem(KEY_MISSING, cause).with_advice(replace)]
+        return [ClusterProblem(KEY_MISSING, cause, steps=replace)]
     try:
         await keys.fill_secret(secret, content, Role.MEMBER)
     except ConflictError:
         pass  # another member was faster
     except (ForbiddenError, InvalidError) as error:
         cause = f"Secret {SECRET} lacks the cluster's key, {_EFFECT} This daemon cannot write it: {error}"
-        return [ClusterProblem(KEY_MISSING, cause).with_advice(replace)]
+        return [ClusterProblem(KEY_MISSING, cause, steps=replace)]
     return []
 
 
@@ -62,8 +62,8 @@ async def cluster_findings(client: Client) -> list[ClusterProblem]:
     namespace = client.access.namespace
     if await get_or_none(client, CONFIG_MAPS, OBJECT, namespace) is not None:
         return []
-    cure = f"Run `kubectl -n {namespace} create configmap {OBJECT}`."
-    return [ClusterProblem(OBJECT_MISSING, f"There is no ConfigMap {OBJECT}, {_EFFECT}").with_advice(cure)]
+    cure = (f"Run `kubectl -n {namespace} create configmap {OBJECT}`.",)
+    return [ClusterProblem(OBJECT_MISSING, f"There is no ConfigMap {OBJECT}, {_EFFECT}", steps=cure)]
 
 
 async def pool_findings(client: Client) -> list[ClusterProblem]:
@@ -73,6 +73,6 @@ async def pool_findings(client: Client) -> list[ClusterProblem]:
     if not (problems := data.get("problems", "").splitlines()):
         return []
     pools = tuple(data.get("pending", "").split())
-    cure = "Correct the pools in your values or in config.toml, or remove the obstacle."
+    cure = ("Correct the pools in your values or in config.toml, or remove the obstacle.",)
     cause = f"The cluster keeps its earlier pools: {'; '.join(problems)}"
-    return [ClusterProblem(NOT_APPLIED, cause, pools=pools).with_advice(cure)]
+    return [ClusterProblem(NOT_APPLIED, cause, steps=cure, pools=pools)]

@@ -80,7 +80,7 @@ def state_of(pod: Object) -> PodState:
     return starting if _uptime_s(main) < START_S else PodState(Phase.RUNNING, name)
 
 
-def advice(pod: PodState, owner: str, namespace: str) -> tuple[str, str]:
+def advice(pod: PodState, owner: str, namespace: str) -> tuple[tuple[str, ...], str]:
     """
     Returns the remedy for a pod that is not running, and a description of its state.
 
@@ -91,16 +91,19 @@ def advice(pod: PodState, owner: str, namespace: str) -> tuple[str, str]:
     match pod.phase:
         case Phase.NO_IMAGE:
             undo = f"`{kubectl} rollout undo {owner}`"
-            cure = f"Correct the image of {owner}, or make it available. To undo an upgrade, run {undo}."
+            cure = (
+                f"Correct the image of {owner}, or make it available.",
+                f"To undo an upgrade, run {undo}.",
+            )
             return cure, f"cannot pull the image {pod.image}"
         case Phase.CRASHING:
-            return f"Correct the error in `{kubectl} logs {pod.name} -c {pod.container}`.", "keeps exiting"
+            return (f"Correct the error in `{kubectl} logs {pod.name} -c {pod.container}`.",), "keeps exiting"
         case Phase.STUCK:
-            return f"See what the pod waits for: `{kubectl} describe pod {pod.name}`.", "does not start"
+            return (f"See what the pod waits for: `{kubectl} describe pod {pod.name}`.",), "does not start"
         case Phase.STARTING:
-            return "Wait a minute.", "is starting"
+            return ("Wait a minute.",), "is starting"
         case _:
-            return f"See why Kubernetes creates no pod: `{kubectl} describe {owner}`.", "does not exist"
+            return (f"See why Kubernetes creates no pod: `{kubectl} describe {owner}`.",), "does not exist"
 
 
 def _state(container: Object, name: str) -> Object:

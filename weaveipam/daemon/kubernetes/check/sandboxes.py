@@ -243,34 +243,40 @@ def _describe(kind: str, pods: Sequence[StuckPod], namespace: str) -> ClusterPro
     cause = f"{subject} had no network for over a minute, on {listed(nodes)}. The kubelet says: {message}"
     causes = () if _NO_PLUGIN.search(pods[0].message) else (Reference(REQUESTS_REFUSED),)
     concerned = tuple(pod.name for pod in pods)
-    return ClusterProblem(kind, cause, nodes=nodes, pods=concerned, causes=causes).with_advice(advice)
+    return ClusterProblem(kind, cause, steps=advice, nodes=nodes, pods=concerned, causes=causes)
 
 
 def _quote(message: str) -> str:
     return one_line(message[-_MESSAGE_CHARACTERS_MAX:], _MESSAGE_CHARACTERS_MAX)
 
 
-def _advise(message: str, node: str, namespace: str) -> str:
+def _advise(message: str, node: str, namespace: str) -> tuple[str, ...]:
     """Returns the remedy for a kubelet's error."""
     if _BLAMES_MANIFEST.search(message):
-        return next(cure for pattern, cure in _REJECTION_CURES if re.search(pattern, message))
+        return next((cure,) for pattern, cure in _REJECTION_CURES if re.search(pattern, message))
     if plugin := _other_plugin(message):
         return (
-            f"Repair or reinstall the CNI plugin {plugin}, which is not part of weaveipam. If it is a "
-            "leftover, remove its entry from the CNI configuration, usually in /etc/cni/net.d on each node."
+            f"Repair or reinstall the CNI plugin {plugin}, which is not part of weaveipam.",
+            (
+                "If it is a leftover, remove its entry from the CNI configuration, usually in /etc/cni/net.d "
+                "on each node."
+            ),
         )
     if _NO_PLUGIN.search(message):
         return (
-            "Check that the Helm values podNetwork.cniBinDir and podNetwork.cniConfDir are the container "
-            f"runtime's directories. To reinstall the files, run `kubectl -n {namespace} rollout restart "
-            f"daemonset/{DAEMON_SET}`."
+            (
+                "Check that the Helm values podNetwork.cniBinDir and podNetwork.cniConfDir are the container "
+                "runtime's directories."
+            ),
+            f"To reinstall the files, run `kubectl -n {namespace} rollout restart daemonset/{DAEMON_SET}`.",
         )
     if UNREACHABLE_CAUSES in message:
         return (
-            f"Start kube-proxy on {node}. If it runs, check that the node reaches the API server. "
-            "The Helm value k8sServiceHost makes the daemons independent of kube-proxy."
+            f"Start kube-proxy on {node}.",
+            "If it runs, check that the node reaches the API server.",
+            "The Helm value k8sServiceHost makes the daemons independent of kube-proxy.",
         )
-    return f"Correct that error. To check the node, run `weaveipam check` on {node}."
+    return ("Correct that error.", f"To check the node, run `weaveipam check` on {node}.")
 
 
 def _other_plugin(message: str) -> str:

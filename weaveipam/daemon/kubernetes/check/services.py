@@ -123,15 +123,15 @@ def _warning(item: Object, deletion_s: float) -> ClusterProblem | None:
         finalizers = ", ".join(leftover_finalizers(item))
         if not finalizers or seconds_since(deleted_at) < deletion_s:
             return None
-        cure = f"If the load balancer that added the finalizer is gone, run `{removal_command(item)}`."
+        cure = (f"If the load balancer that added the finalizer is gone, run `{removal_command(item)}`.",)
         cause = f"Service {name} is deleted, but the finalizer {finalizers} keeps it and its address."
-        return ClusterProblem(FINALIZER_LEFT, cause, name, services=(name,)).with_advice(cure)
+        return ClusterProblem(FINALIZER_LEFT, cause, name, steps=cure, services=(name,))
     if condition := condition_of(item, CONTESTED):
         cause = f"Service {name} is contested: {condition['message'][:MESSAGE_CHARACTERS_MAX]}."
-        return ClusterProblem(SERVICE_CONTESTED, cause, name, services=(name,)).with_advice(_CONTESTED_CURE)
+        return ClusterProblem(SERVICE_CONTESTED, cause, name, steps=(_CONTESTED_CURE,), services=(name,))
     if condition := condition_of(item, DEGRADED):
         cause = f"Service {name} is degraded: {condition['message'][:MESSAGE_CHARACTERS_MAX]}"
-        return ClusterProblem(SERVICE_DEGRADED, cause, name, services=(name,)).with_advice(_DEGRADED_CURE)
+        return ClusterProblem(SERVICE_DEGRADED, cause, name, steps=(_DEGRADED_CURE,), services=(name,))
     return None
 
 
@@ -142,8 +142,8 @@ def _summarize(warnings: Sequence[ClusterProblem]) -> Iterator[ClusterProblem]:
         yield from of_kind[:REASONS_MAX]
         if rest := tuple(finding.subject for finding in of_kind[REASONS_MAX:]):
             cause = f"More Services have such a problem: {listed(rest)}."
-            cure = "Run `kubectl describe service` for each."
-            yield ClusterProblem(kind, cause, services=rest).with_advice(cure)
+            cure = ("Run `kubectl describe service` for each.",)
+            yield ClusterProblem(kind, cause, steps=cure, services=rest)
 
 
 async def list_load_balancers(client: Client, keep: Keep) -> list[Object]:
@@ -182,16 +182,18 @@ def findings(
         if unprocessed := [service for service in overdue if not service.reason]:
             cure = f"Correct the error in `kubectl -n {namespace} logs -l app.kubernetes.io/name={NAME}`."
             cause = f"{_describe_pending(unprocessed)}. The controller has reported no reason."
-            yield _finding(PENDING, cause, unprocessed, "the controller has reported no reason", cure)
+            yield _finding(PENDING, cause, unprocessed, "the controller has reported no reason", (cure,))
     if disabled := [service for service in pending if not service.is_enabled]:
         why = f"the class is {CLASSES[0]}, but Services are not turned on"
-        yield _finding(PENDING, f"{_describe_pending(disabled)}: {why}.", disabled, why, ENABLE)
+        yield _finding(PENDING, f"{_describe_pending(disabled)}: {why}.", disabled, why, (ENABLE,))
 
 
-def _finding(kind: str, cause: str, services: Sequence[Pending], why: str, advice: str) -> ClusterProblem:
+def _finding(
+    kind: str, cause: str, services: Sequence[Pending], why: str, steps: tuple[str, ...]
+) -> ClusterProblem:
     """Returns the finding for Services that wait for something other than a pool."""
-    waits = tuple(Wait(service.name, why, advice) for service in services)
-    return ClusterProblem(kind, cause, services=_names(services), waits=waits).with_advice(advice)
+    waits = tuple(Wait(service.name, why, " ".join(steps)) for service in services)
+    return ClusterProblem(kind, cause, steps=steps, services=_names(services), waits=waits)
 
 
 def _rejection_findings(services: Sequence[Pending]) -> Iterator[ClusterProblem]:
@@ -203,8 +205,13 @@ def _rejection_findings(services: Sequence[Pending]) -> Iterator[ClusterProblem]
     yield from map(_rejection_finding, groups[:REASONS_MAX])
     if rest := sorted(service for group in groups[REASONS_MAX:] for service in group):
         waits = tuple(wait for group in groups[REASONS_MAX:] for wait in _rejection_finding(group).waits)
-        finding = ClusterProblem(PENDING, f"{_describe_pending(rest)}.", services=_names(rest), waits=waits)
-        yield finding.with_advice("See the reason of each: `weaveipam describe service NAMESPACE/NAME`.")
+        yield ClusterProblem(
+            PENDING,
+            f"{_describe_pending(rest)}.",
+            steps=("See the reason of each: `weaveipam describe service NAMESPACE/NAME`.",),
+            services=_names(rest),
+            waits=waits,
+        )
 
 
 def _rejection_finding(services: Sequence[Pending]) -> ClusterProblem:
@@ -214,12 +221,13 @@ def _rejection_finding(services: Sequence[Pending]) -> ClusterProblem:
     return ClusterProblem(
         PENDING,
         f"{_describe_pending(services)}: {why}",
+        steps=(advice,),
         causes=tuple(Reference(POOL_FULL, pool) for pool in rejection.full_pools),
         pools=rejection.pools,
         services=_names(services),
         addresses=rejection.addresses,
         waits=tuple(Wait(it.name, why, advice, rejection.pools, rejection.addresses) for it in services),
-    ).with_advice(advice)
+    )
 
 
 def _names(services: Sequence[Pending]) -> tuple[str, ...]:

@@ -28,10 +28,10 @@ def report_stale(reflectors: Iterable[Reflector], now: float) -> Iterator[Proble
         f"The daemon has been unable to watch {reflector.watch.kind.plural} for {short_time(now - since)}, "
         f"so this node enforces NetworkPolicies as it last saw them: {one_line(str(reflector.error), 300)}"
     )
-    advice = "Restore the node's connection to the API server."
+    advice = ("Restore the node's connection to the API server.",)
     if isinstance(reflector.error, ForbiddenError):
-        advice = "To grant the RBAC permissions, apply the manifests of this version."
-    yield Problem("policies-stale", summary).with_advice(advice)
+        advice = ("To grant the RBAC permissions, apply the manifests of this version.",)
+    yield Problem("policies-stale", summary, steps=advice)
 
 
 def report_behind(since: float | None, now: float) -> Iterator[Problem]:
@@ -41,7 +41,7 @@ def report_behind(since: float | None, now: float) -> Iterator[Problem]:
             f"weaveipam routes has applied no rules for NetworkPolicies for {short_time(now - since)}, so "
             "this node's rules are missing or outdated, and isolated pods cannot start"
         )
-        yield Problem(POLICY_RULES_MISSING, summary).with_advice(f"See {ROUTES_LOG}.")
+        yield Problem(POLICY_RULES_MISSING, summary, steps=(f"See {ROUTES_LOG}.",))
 
 
 def report_omitted(policies: Collection[Key], namespaces: Collection[str]) -> Iterator[Problem]:
@@ -51,14 +51,20 @@ def report_omitted(policies: Collection[Key], namespaces: Collection[str]) -> It
             "Some NetworkPolicies exceed this node's limits, so they deny traffic that their rules allow: "
             f"{listed(sorted(map('/'.join, policies)))}"
         )
-        yield Problem("policy-rules-omitted", summary, "rules").with_advice(
-            "Delete policies in those namespaces, or give them fewer peers and ports."
+        yield Problem(
+            "policy-rules-omitted",
+            summary,
+            "rules",
+            steps=("Delete policies in those namespaces, or give them fewer peers and ports.",),
         )
     if namespaces:
         summary = (
             "This node's NetworkPolicies refer to more pods than its daemon can hold, so they deny traffic "
             f"with the pods of other nodes in these namespaces: {listed([*namespaces])}"
         )
-        yield Problem("policy-rules-omitted", summary, "peers").with_advice(
-            "Replace the broadest `namespaceSelector` with a narrower one, or with an `ipBlock`."
+        yield Problem(
+            "policy-rules-omitted",
+            summary,
+            "peers",
+            steps=("Replace the broadest `namespaceSelector` with a narrower one, or with an `ipBlock`.",),
         )

@@ -17,11 +17,6 @@ from weaveipam.kube.informer import Key
 
 KIND = "host-port-conflict"
 _ALL_ADDRESSES = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - values of hostIP, which nothing binds here
-_DETAIL = (
-    "CRI-O has opened the host port {port} of the pod {pod} on all addresses of this node, so that pod can "
-    "receive the clients of the Service {service} at {address}. Set the port's hostIP to the node's address, "
-    "remove the hostPort, or keep the address off this node with the pool's announcerSelector"
-)
 
 
 def crio_ports_of(pod: Object) -> list[str]:
@@ -57,7 +52,19 @@ def host_port_conflicts(
             # An ingress controller often has both a host port and a Service, which is harmless. Only the
             # nodes of the endpoints are known here, so assume that a pod in the same namespace is one.
             if not (service.name.startswith(f"{namespace}/") and node in service.endpoints):
-                pod = f"{namespace}/{name}"
-                detail = _DETAIL.format(port=port, pod=pod, service=service.name, address=address)
-                problems.append(Problem(KIND, detail, address))
+                problems.append(_describe(port, f"{namespace}/{name}", service.name, address))
     return sorted(problems, key=lambda problem: problem.detail)[:FINDINGS_MAX]
+
+
+def _describe(port: str, pod: str, service: str, address: str) -> Problem:
+    summary = (
+        f"CRI-O has opened the host port {port} of the pod {pod} on all addresses of this node, so that pod "
+        f"can receive the clients of the Service {service} at {address}."
+    )
+    step = (
+        "Set the port's hostIP to the node's address, remove the hostPort, or keep the address off this node "
+        "with the pool's announcerSelector"
+    )
+    return Problem(
+        KIND, summary, address, steps=(step,), services=(service,), pods=(pod,), addresses=(address,)
+    )

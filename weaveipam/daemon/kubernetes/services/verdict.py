@@ -27,8 +27,8 @@ If an operator repairs all nodes, the first to notice would otherwise take the a
 class Cause(NamedTuple):
     """How to treat the evidence for one kind of fault."""
 
-    advice: str
-    """What the finding advises, in which `{device}` is replaced. Without it, the detector reports instead."""
+    steps: tuple[str, ...]
+    """The finding's steps, in which `{device}` is replaced. Without any, the detector reports instead."""
     confirm_s: float = 0.0
     """Seconds until the evidence is confirmed. By then, all nodes with the same fault must have noticed."""
     delay_s: float = 0.0
@@ -38,39 +38,59 @@ class Cause(NamedTuple):
 _FORGET = "delete the file {} in the daemon's data directory, and restart the node's weaveipam pod"
 CAUSES: Mapping[str, Cause] = {
     fitness.ADDRESS_FILTERED: Cause(
-        "Allow the pool's addresses on every node's port. Look for port security or allowed address pairs "
-        "in the cloud, an IP filter in the hypervisor, and dynamic ARP inspection or IP source guard in the "
-        "switch. If the addresses have moved away, then restart the node's weaveipam pod to end this finding",
+        (
+            "Allow the pool's addresses on every node's port.",
+            (
+                "Look for port security or allowed address pairs in the cloud, an IP filter in the "
+                "hypervisor, and dynamic ARP inspection or IP source guard in the switch."
+            ),
+            "If the addresses have moved away, then restart the node's weaveipam pod to end this finding",
+        ),
         confirm_s=20,
     ),
     fitness.BRIDGE_DROPS: Cause(
-        "Set net.bridge.bridge-nf-call-iptables and -ip6tables to 0, unless your pods are on a bridge too. "
-        "Otherwise let the pod network use a tunnel, or give the Services externalTrafficPolicy: Local",
+        (
+            (
+                "Set net.bridge.bridge-nf-call-iptables and -ip6tables to 0, unless your pods are on a "
+                "bridge too."
+            ),
+            "Otherwise let the pod network use a tunnel, or give the Services externalTrafficPolicy: Local",
+        ),
         confirm_s=20,
     ),
-    fitness.LINK_DEAD: Cause("Check the VLANs of the switch port, and any bond or bridge below {device}", 20),
+    fitness.LINK_DEAD: Cause(
+        ("Check the VLANs of the switch port, and any bond or bridge below {device}",), 20
+    ),
     # calico-node sets this condition during each of its restarts, while the node's pods keep working.
-    fitness.NETWORK_UNAVAILABLE: Cause("", confirm_s=45),
+    fitness.NETWORK_UNAVAILABLE: Cause((), confirm_s=45),
     fitness.NOT_WATCHING: Cause(
-        "Run `weaveipam announcements` on that node to see the error. The daemon normally uses the cluster "
-        "IP of the API server, so check kube-proxy or Cilium there",
+        (
+            "Run `weaveipam announcements` on that node to see the error.",
+            "The daemon normally uses the cluster IP of the API server, so check kube-proxy or Cilium there",
+        ),
         confirm_s=45,
         delay_s=5,
     ),
     fitness.PROXY_DOWN: Cause(
-        "See that program's log, and restart it. If you have removed it or moved its health port, "
-        + _FORGET.format("kube-proxy or cilium")
+        (
+            "See that program's log, and restart it.",
+            f"If you have removed it or moved its health port, {_FORGET.format('kube-proxy or cilium')}",
+        )
     ),
     fitness.ROUTE_LOST: Cause(
-        "Check the node's network configuration and its DHCP lease or router advertisements. If the node is "
-        f"meant to have no default route, {_FORGET.format('prerequisites')}",
+        (
+            "Check the node's network configuration and its DHCP lease or router advertisements.",
+            f"If the node is meant to have no default route, {_FORGET.format('prerequisites')}",
+        ),
         confirm_s=20,
         delay_s=2,
     ),
     # kube-proxy restores deleted chains within its default `syncPeriod` of 30 seconds.
     fitness.RULES_LOST: Cause(
-        "Restart kube-proxy on that node, because it can take an hour to notice. If another program has "
-        f"replaced it, {_FORGET.format('prerequisites')}",
+        (
+            "Restart kube-proxy on that node, because it can take an hour to notice.",
+            f"If another program has replaced it, {_FORGET.format('prerequisites')}",
+        ),
         confirm_s=40,
     ),
 }
@@ -130,14 +150,11 @@ class OwnVerdict:
         """Returns a finding for each confirmed fault that `matters`."""
         problems = []
         for fault in self._confirmed.values():
-            advice = _cause_of(fault).advice.format(device=fault.device)
-            if advice and matters(fault):
+            steps = tuple(step.format(device=fault.device) for step in _cause_of(fault).steps)
+            if steps and matters(fault):
                 subject = fault.device and min(fault.addresses, default=fault.device)
-                detail, addresses = (
-                    f"{self._me} {fault.why}. {advice}",
-                    sorted(fault.addresses)[:CONCERNED_MAX],
-                )
-                problems.append(Problem(fault.kind, detail, subject, addresses=tuple(addresses)))
+                summary, addresses = f"{self._me} {fault.why}", tuple(sorted(fault.addresses)[:CONCERNED_MAX])
+                problems.append(Problem(fault.kind, summary, subject, steps=steps, addresses=addresses))
         return problems
 
     def _record(self, evidence: Evidence, now: float) -> tuple[_Key, _Record]:
@@ -154,7 +171,7 @@ def _key_of(fault: Fault) -> _Key:
 
 
 def _cause_of(fault: Fault) -> Cause:
-    return CAUSES.get(fault.kind, Cause(""))
+    return CAUSES.get(fault.kind, Cause(()))
 
 
 def _unconfirmed(fault: Fault) -> Fault:

@@ -23,6 +23,7 @@ class Concerns(NamedTuple):
 
     def include(self, problem: ClusterProblem) -> bool:
         """Returns whether a finding is about any of these things."""
+        # COMPAT(0.13.0, running): that release can have a pool or an address only in `subject`.
         return (
             _meets(self.pools, (problem.subject, *problem.pools))
             or _meets(self.services, problem.services)

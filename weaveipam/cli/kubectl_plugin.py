@@ -407,13 +407,15 @@ HEALTH_PORT = 10256
 OPENSHIFT_HEALTH_PORT = 10255
 """That port on OpenShift. Elsewhere it can be the kubelet's read-only port, which has no `/livez`."""
 NO_STRICT_ARP = (
-    "kube-proxy runs in IPVS mode without strictARP, so every node answers ARP for the addresses of "
-    "Services, and connections break when a client switches nodes. Set ipvs.strictARP to true and "
-    "restart kube-proxy."
+    (
+        "kube-proxy runs in IPVS mode without strictARP, so every node answers ARP for the addresses of "
+        "Services, and connections break when a client switches nodes."
+    ),
+    "Set ipvs.strictARP to true and restart kube-proxy.",
 )
 INSTALL_MODULES = (
-    "weaveipam needs the kernel modules nft_compat and xt_*. On RHEL, Rocky Linux and AlmaLinux 10, install "
-    "them with `dnf install kernel-modules-extra-$(uname -r)`"
+    "weaveipam needs the kernel modules nft_compat and xt_*.",
+    "On RHEL, Rocky Linux and AlmaLinux 10, install them with `dnf install kernel-modules-extra-$(uname -r)`",
 )
 NO_POD_CIDR = (
     "kube-proxy has no pod CIDR, so pods reach the external address of a Service with "
@@ -421,7 +423,7 @@ NO_POD_CIDR = (
 )
 
 
-def how_to_configure_proxy(flag: str, distribution: str = "") -> str:
+def how_to_configure_proxy(flag: str, distribution: str = "") -> tuple[str, ...]:
     """
     Returns instructions for changing a setting of kube-proxy.
 
@@ -436,7 +438,7 @@ def how_to_configure_proxy(flag: str, distribution: str = "") -> str:
     rancher = f"With K3s or RKE2, restart each node's service with --kube-proxy-arg={flag}"
     talos = "With Talos, change the machine configuration, and run talosctl upgrade-k8s"
     known = {"kubeadm": kubeadm, "k3s": rancher, "rke2": rancher, "talos": talos}
-    return known.get(distribution, f"{kubeadm}. {rancher}")
+    return (known[distribution],) if distribution in known else (f"{kubeadm}.", rancher)
 
 
 def declared_enforcer(annotations: dict[str, str]) -> str:
@@ -1265,7 +1267,7 @@ def _warn_about_modules(cluster: Cluster, plan: Plan) -> None:
             effect = "pods reach nothing outside the cluster"
         plan.notes.append(
             f"Nodes such as {names[0]} run a system whose cloud images lack the modules of iptables, without "
-            f"which {effect}. {INSTALL_MODULES}."
+            f"which {effect}. {' '.join(INSTALL_MODULES)}."
         )
 
 
@@ -1278,12 +1280,12 @@ def _match_proxy_to_pods(cluster: Cluster, plan: Plan) -> None:
     if proxy.detect_local_mode == "ClusterCIDR" and not known:
         if proxy.mode != "ipvs":  # IPVS falls back to the endpoints on other nodes
             advice = plan.changes if plan.pod_cidrs else plan.notes
-            advice.append(f"{NO_POD_CIDR} Set its clusterCIDR to {wanted}. {how}")
+            advice.append(f"{NO_POD_CIDR} Set its clusterCIDR to {wanted}. {' '.join(how)}")
     elif not all(any(pods[0] in cidr and pods[-1] in cidr for cidr in known) for pods in plan.pod_cidrs):
         plan.changes.append(
             f"kube-proxy recognizes pods by {join_cidrs(known) or proxy.detect_local_mode}, and masquerades "
             f"all other clients of Services. Set its detectLocalMode to ClusterCIDR, and its clusterCIDR to "
-            f"{wanted}. {how}"
+            f"{wanted}. {' '.join(how)}"
         )
 
 
@@ -1304,7 +1306,7 @@ def _find_proxy(cluster: Cluster, plan: Plan) -> None:
 def _require_strict_arp(cluster: Cluster, plan: Plan) -> None:
     if cluster.proxy and cluster.proxy.mode == "ipvs" and not cluster.proxy.has_strict_arp:
         how = how_to_configure_proxy("ipvs-strict-arp=true", cluster.distribution)
-        plan.changes.append(f"{NO_STRICT_ARP} {how}")
+        plan.changes.append(" ".join((*NO_STRICT_ARP, *how)))
 
 
 def _choose_announcers(cluster: Cluster, plan: Plan) -> None:

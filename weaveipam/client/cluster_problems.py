@@ -58,10 +58,10 @@ class ClusterProblem(Problem):
         """Converts a problem or a Kubernetes finding from the HTTP API."""
         return cls(
             document["kind"],
-            document["summary"],
+            document.get("summary", document["detail"]),
             document.get("subject", ""),
             tuple(Reference(**cause) for cause in document.get("causes", ())),
-            tuple(document["steps"]),
+            tuple(document.get("steps", ())),
             pools=tuple(document.get("pools", ())),
             services=tuple(document.get("services", ())),
             pods=tuple(document.get("pods", ())),

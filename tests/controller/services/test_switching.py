@@ -99,7 +99,7 @@ async def test_the_finalizer_of_another_balancer(
         await cluster.until(SERVICES, "gateway", lambda it: command in condition_of(it, ASSIGNED)["message"])
         assert await warnings(cluster, deletion_s=3600) == []
         (finding,) = await warnings(cluster, deletion_s=0)
-        assert (finding.kind, command in str(finding.advice)) == ("service-finalizer-left", True)
+        assert (finding.kind, command in " ".join(finding.steps)) == ("service-finalizer-left", True)
         await asyncio.to_thread(plugin_user(any_kubeconfig, tmp_path, {"a": daemon}).run, command)
         assert (await cluster.item(SERVICES, "traefik"))["metadata"]["finalizers"] == ["example.com/backup"]
         await cluster.change(SERVICES, "traefik", metadata={"finalizers": None})

@@ -11,7 +11,7 @@ from weaveipam.core.protocol.fields import encoded_fields
 from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.packed_problem import PackedProblem
 
-SHAPES = "876bed4d399fa907"
+SHAPES = "d4a859ffe3c668c2"
 """
 The digest of the messages' shapes.
 

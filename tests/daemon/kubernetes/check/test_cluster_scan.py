@@ -294,7 +294,7 @@ async def test_services_are_unannounced_without_the_permission_to_watch_them(sit
     assert (finding.kind, finding.services) == ("service-unannounced", ("default/web",))
 
     await site.admin.patch(
-        SERVICES, "web", json.loads(str(finding.advice).split("'")[1]), "default", part="status"
+        SERVICES, "web", json.loads(" ".join(finding.steps).split("'")[1]), "default", part="status"
     )
     assert await scan_cluster(site.daemon, None, ONE, PATIENCE_S, AnnouncementState(is_disabled=True)) == []
     web = await site.admin.get(SERVICES, "web", "default")
@@ -306,7 +306,7 @@ async def test_a_lost_permission_is_reported(site: Site) -> None:
     (finding,) = await scan_cluster(site.daemon, None, ONE, PATIENCE_S, AnnouncementState(is_denied=True))
 
     assert finding.kind == "services-unwatched"
-    assert "weaveipam-announce" in str(finding.advice)
+    assert "weaveipam-announce" in " ".join(finding.steps)
 
 
 async def test_only_a_lasting_outage_is_reported(site: Site) -> None:
@@ -332,7 +332,7 @@ def test_services_with_one_reason_are_one_finding() -> None:
     found = list(services.findings(ControllerState(has_leader=True), pending, NAMESPACE))
 
     assert [9, 1, 1, 1, 1, 5, 1] == [len(finding.services) for finding in found]
-    assert not any("`x" in str(finding.advice) for finding in found)
+    assert not any("`x" in " ".join(finding.steps) for finding in found)
     assert ("n/unseen",) == found[-1].services
 
 
@@ -362,7 +362,10 @@ async def test_the_key_comes_back(site: Site, tmp_path: Path) -> None:
         if content is not None:
             await site.admin.create(SECRETS, {"metadata": {"name": SECRET}, **content}, NAMESPACE)
         (finding,) = await site.scan_cluster(keys=keys)
-        assert ("key-missing", content is not None) == (finding.kind, "delete secret" in str(finding.advice))
+        assert ("key-missing", content is not None) == (
+            finding.kind,
+            "delete secret" in " ".join(finding.steps),
+        )
     assert [] == await site.scan_cluster(keys=None), "daemons with a key file need no Secret"
 
     await site.admin.create(SECRETS, {"metadata": {"name": SECRET}}, NAMESPACE)
@@ -449,7 +452,9 @@ async def test_an_invalid_token_needs_a_restart(site: Site) -> None:
         (finding,) = await scan_cluster(client, None, ONE, PATIENCE_S)
 
     assert "(401)" in finding.summary
-    assert str(finding.advice).startswith("Run `kubectl -n kube-system rollout restart daemonset/weaveipam ")
+    assert " ".join(finding.steps).startswith(
+        "Run `kubectl -n kube-system rollout restart daemonset/weaveipam "
+    )
 
 
 async def test_the_advice_follows_the_node(site: Site) -> None:
@@ -461,14 +466,14 @@ async def test_the_advice_follows_the_node(site: Site) -> None:
     await site.admin.patch(DEPLOYMENTS, NAME, {"spec": {"replicas": 0}}, NAMESPACE)
     await site.lease(holder="")
     silent, down = await site.scan_cluster(members)
-    assert ("controller-down", False) == (down.kind, "kubectl" in str(silent.advice))
+    assert ("controller-down", False) == (down.kind, "kubectl" in " ".join(silent.steps))
 
     await site.admin.patch(NODES, "b", {"spec": {"taints": [{"key": OUT_OF_SERVICE, "effect": "NoExecute"}]}})
     tainted = (await site.scan_cluster(members))[0]
     await site.admin.delete(NODES, "b")
     for finding in (tainted, (await site.scan_cluster(members))[0]):
-        assert str(finding.advice).startswith("First check the console")
-        assert str(finding.advice).endswith(
+        assert " ".join(finding.steps).startswith("First check the console")
+        assert " ".join(finding.steps).endswith(
             "Only if the host is permanently down, run `weaveipam peer remove b`."
         )
 
@@ -479,7 +484,7 @@ async def test_a_skipped_release_is_named(site: Site) -> None:
 
     finding = await site.only("no-answer", "0.2.0 on b", members)
 
-    assert str(finding.advice).startswith("Upgrade the older daemons")
+    assert " ".join(finding.steps).startswith("Upgrade the older daemons")
 
 
 async def test_many_nodes_with_one_cause_are_one_finding(site: Site) -> None:
@@ -492,9 +497,9 @@ async def test_many_nodes_with_one_cause_are_one_finding(site: Site) -> None:
     gone, earlier = await site.scan_cluster(Members(frozenset(("a", *names)), names, ("a#01",), ("z",)))
 
     assert (*names, "z") == gone.nodes
-    assert names[-1] not in str(gone.advice)
+    assert names[-1] not in " ".join(gone.steps)
     assert "5 more members" in gone.summary
-    assert "`weaveipam peer remove a#01`" in str(earlier.advice)
+    assert "`weaveipam peer remove a#01`" in " ".join(earlier.steps)
 
 
 async def test_a_node_that_never_had_a_daemon(site: Site) -> None:
@@ -583,7 +588,7 @@ async def test_only_pods_that_wait_for_a_network(site: Site) -> None:
     stuck = await stuck_pods(site, "new", "rebooted")
     (found,) = sandboxes.findings(stuck, (), NAMESPACE)
     assert found.summary.endswith(f"on a. The kubelet says: {NO_PLUGIN.removeprefix(SETUP)}.")
-    assert "cniBinDir" in str(found.advice)
+    assert "cniBinDir" in " ".join(found.steps)
     crashed = replace(found, kind="no-answer")
     (symptom,) = sandboxes.findings(stuck, [crashed], NAMESPACE)
     assert (sandboxes.POD_STUCK, []) == (symptom.kind, without_symptoms([symptom], [crashed]))
@@ -622,7 +627,7 @@ def test_the_advice_follows_the_failing_plugin(plugin: str, error: str, advice: 
     message = f'error adding pod to CNI network "weaveipam": plugin type="{plugin}" failed (add): {error}'
     (found,) = sandboxes.findings([sandboxes.StuckPod("n/p", "a", message)], (), NAMESPACE)
 
-    assert advice in str(found.advice)
+    assert advice in " ".join(found.steps)
 
 
 MULTUS = "Multus: [shop/web/1a2b]: error loading k8s delegates k8s args: "
@@ -682,7 +687,7 @@ async def test_a_missing_right_is_a_finding(site: Site) -> None:
     found = await async_wait_until(site.scan_cluster, accept=lambda found: found[0].kind == UNCHECKED)
 
     assert [UNCHECKED, "cluster-object-missing"] == [finding.kind for finding in found]
-    assert str(found[0].advice).startswith("Apply the manifests")
+    assert found[0].steps[0].startswith("Apply the manifests")
 
 
 async def test_a_server_that_hangs_is_a_finding(any_kubeconfig: Path) -> None:
@@ -745,7 +750,7 @@ def test_a_rejected_pod_gets_the_remedy_for_its_error(message: str, advice: str)
     """The advice names the one object to create or correct."""
     (found,) = sandboxes.findings([sandboxes.StuckPod("n/p", "a", message)], (), NAMESPACE)
 
-    assert str(found.advice).startswith(advice)
+    assert " ".join(found.steps).startswith(advice)
 
 
 @pytest.mark.parametrize(
@@ -764,7 +769,7 @@ def test_a_pending_service_gets_only_the_remedy_of_its_message(reason: str, caus
 
     (found,) = services.findings(ControllerState(has_leader=True), pending, NAMESPACE)
 
-    assert (found.summary, found.advice) == (f"Service n/web has no address: {cause}.", f"{remedy}.")
+    assert (found.summary, *found.steps) == (f"Service n/web has no address: {cause}.", f"{remedy}.")
 
 
 @pytest.mark.parametrize(
@@ -783,7 +788,7 @@ def test_a_message_without_a_remedy_gets_one_for_its_reason(reason: str, message
     (found,) = services.findings(ControllerState(has_leader=True), pending, NAMESPACE)
 
     assert message in found.summary
-    assert str(found.advice).startswith(advice)
+    assert " ".join(found.steps).startswith(advice)
 
 
 async def test_a_daemon_reads_the_configured_pools(site: Site) -> None:

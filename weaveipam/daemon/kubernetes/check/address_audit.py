@@ -127,8 +127,8 @@ def _make_findings(suspects: Sequence[Suspect]) -> Iterator[ClusterProblem]:
         cure = (
             _CAUSE_FIRST,
             (
-                f"Run `weaveipam lookup {format_address(first.family, first.address)}` to see whose address it "
-                "is, and recreate the other pods or Services."
+                f"Run `weaveipam lookup {format_address(first.family, first.address)}` to see whose address "
+                "it is, and recreate the other pods or Services."
             ),
         )
         cause = f"Kubernetes reports {address} for {listed([*map(str, suspect.uses)])}."

@@ -102,7 +102,7 @@ def diagnose_losses(
     silent = [it for it in lost if it.small_us is None and not it.lost_protocols and not it.is_lossy]
     if unrouted := [result for result in silent if not result.device]:
         summary = f"this host has no route to the pods of {_nodes(unrouted)}."
-        steps = (
+        steps: tuple[str, ...] = (
             "Mode direct only reaches neighbours, and IPv6 pods only if the nodes know each other by IPv6.",
             'Set mode = "auto" in [routes] on all nodes (Helm: podNetwork.mode)',
         )

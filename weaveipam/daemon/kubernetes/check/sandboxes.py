@@ -154,7 +154,7 @@ async def read_failure(client: Client, pod: Object) -> tuple[str, str] | None:
     newest = max(warnings)
     message = _cause_in(newest)
     is_ours = newest.reason in _FAILURES and _ANY_NETWORK.search(newest.message)
-    return _quote(message), _advise(message, node, client.access.namespace) if is_ours else ""
+    return _quote(message), " ".join(_advise(message, node, client.access.namespace)) if is_ours else ""
 
 
 def _current_events(events: Sequence[_Event], node: NodeState) -> Sequence[_Event]:

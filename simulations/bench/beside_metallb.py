@@ -8,7 +8,8 @@ import os
 import signal
 import socket
 import time
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Awaitable, Callable
 from contextlib import ExitStack, suppress
 from itertools import chain
 from pathlib import Path
@@ -27,6 +28,8 @@ from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.processes import cpu_s, memory_bytes
 from simulations.testbeds.hosts.segments import UPLINK
 from simulations.testbeds.third_party import find_supplied
+from weaveipam.config.cluster_facts import EXCLUDED
+from weaveipam.kube.client import NODES as NODES_KIND
 from weaveipam.kube.client import Client, Object
 from weaveipam.kube.discovery import SLICES
 from weaveipam.kube.service_status import SERVICES
@@ -44,7 +47,9 @@ SETTLE_S = 3.0
 """Seconds for the work that follows an announcement, such as events and repeated gratuitous ARP."""
 BASELINE_S = 10.0
 """Seconds for which the idle CPU usage is measured. It covers one period of the nodes' regular checks."""
-TIMEOUT_S = 300.0
+DRAINED = 30
+"""The number of Services during the rolling drain."""
+TIMEOUT_S = 600.0
 PROBE_S = PROBES_PER_ROUND * RESPONSE_TIMEOUT_S
 _ARP, _RECEIVE_BUFFER = 0x806, 33
 """`ETH_P_ARP` and `SO_RCVBUFFORCE`."""
@@ -136,6 +141,37 @@ class _Run:
             await self._add_singly(client, f"A new Service, with {many} existing")
             await self._cut_power()
         return self._values
+
+    async def measure_spreading(self, client: Client) -> dict[Reading, float]:
+        """Takes each node out of the load balancer in turn, and waits until the addresses have returned."""
+        with self._heard.wire:
+            await self._product.install(client)
+            self._product.start()
+            await self._create(client, await self._prepare(client, self._bench.scaled(DRAINED)))
+            await self._wait(time.monotonic())
+            await asyncio.sleep(self._bench.scaled(15))  # until all nodes take part
+            self._heard.catch_up()
+            senders, before = self._heard.senders, dict(self._heard.senders)
+            for name in self._product.nodes:
+                await self._drain(client, name)
+            returned_s = await self._heard.wait(lambda: senders == before, time.monotonic())
+        text = f"{len(senders)} Services after a rolling drain"
+        busiest = max(Counter(senders.values()).values()) / len(senders)
+        return {
+            Reading(f"{text}, share of the busiest node", "%"): busiest,
+            Reading(f"{text}, until they have spread", "s"): returned_s,
+        }
+
+    async def _drain(self, client: Client, name: str) -> None:
+        hardware = self._hardware_of(name)
+        await client.patch(NODES_KIND, name, {"metadata": {"labels": {EXCLUDED: ""}}})
+        await self._heard.wait(lambda: hardware not in self._heard.senders.values(), time.monotonic())
+        await asyncio.sleep(SETTLE_S)
+        self._heard.catch_up()
+        await client.patch(NODES_KIND, name, {"metadata": {"labels": {EXCLUDED: None}}})
+
+    def _hardware_of(self, name: str) -> str:
+        return str(self._cluster.ip(name, "link", "show", UPLINK)[0]["address"])
 
     async def _prepare(self, client: Client, count: int) -> list[str]:
         """Creates the endpoints for some more Services, and returns their names."""
@@ -243,7 +279,7 @@ class _Run:
 
     async def _cut_power(self) -> None:
         name, pids = self._product.nodes.popitem()
-        hardware = self._cluster.ip(name, "link", "show", UPLINK)[0]["address"]
+        hardware = self._hardware_of(name)
         self._heard.catch_up()
         began, senders = time.monotonic(), self._heard.senders.values()
         await asyncio.to_thread(self._cluster.lab.cut, name)
@@ -265,8 +301,20 @@ def _endpoint(number: int) -> Object:
 
 
 def _measure_product(bench: Bench, kind: type[LoadBalancer]) -> dict[Reading, float]:
-    bench.progress(kind.__name__)
-    (folder := bench.directory / kind.__name__).mkdir()
+    """Runs each part in a new cluster, so that the moves of the drain affect no other reading."""
+    return _run_part(bench, kind, "cost", _Run.measure) | _run_part(
+        bench, kind, "drain", _Run.measure_spreading
+    )
+
+
+def _run_part(
+    bench: Bench,
+    kind: type[LoadBalancer],
+    part: str,
+    measure_part: Callable[[_Run, Client], Awaitable[dict[Reading, float]]],
+) -> dict[Reading, float]:
+    bench.progress(f"{kind.__name__}: {part}")
+    (folder := bench.directory / f"{kind.__name__[0]}-{part}").mkdir()
     (folder / "audit.json").write_text(json.dumps(_AUDIT_POLICY))
     flags = ("--audit-policy-file=audit.json", "--audit-log-path=audit.log")
     with ExitStack() as stack:
@@ -275,7 +323,7 @@ def _measure_product(bench: Bench, kind: type[LoadBalancer]) -> dict[Reading, fl
         for number, name in enumerate(cluster.daemons, 1):
             cluster.ip(name, "address", "add", f"198.18.15.{number}/20", "dev", UPLINK)
         run = _Run(bench, cluster, kind(stack, cluster, kubeconfig), folder / "audit.log")
-        return cluster.administer(run.measure)
+        return cluster.administer(lambda client: measure_part(run, client))
 
 
 def measure(bench: Bench) -> list[Table]:
@@ -301,6 +349,8 @@ def measure(bench: Bench) -> list[Table]:
         f"Each product runs with its defaults on {NODES} nodes in layer 2 mode, against a real API server and"
         " without kube-proxy. An announcement is the first gratuitous ARP packet, before which weaveipam"
         f" probes {PROBE_S * 1000:.0f} ms for a duplicate IP. The CPU time of a Service or a change excludes"
-        " what idle nodes use. Memory is RSS."
+        " what idle nodes use. Memory is RSS. In the rolling drain, each node is excluded from load balancers"
+        " in turn, and weaveipam then [waits before it moves addresses"
+        " back](../services/announcing.md#how-addresses-spread)."
     )
     return [Table(title=TITLE, text=text, columns=["weaveipam", "MetalLB"], rows=rows)]

@@ -1,6 +1,6 @@
 # The Kubernetes image, which contains weaveipam, its CNI plugin, and the standard CNI plugins.
 #
-#   docker build --file deploy/Dockerfile --tag weaveipam:0.13.0 .
+#   docker build --file deploy/Dockerfile --tag weaveipam:0.14.0 .
 #
 # Only the last stage becomes the image. The other stages have the compilers, and collect files in /image.
 

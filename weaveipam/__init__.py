@@ -11,7 +11,7 @@ The names in `__all__` are the only public Python API. All modules of this packa
 """
 
 # After changing the version, run `make generate` to copy it to the manifests and the manual.
-__version__ = "0.13.0"
+__version__ = "0.14.0"
 
 # Maps each public name to its module in `weaveipam.client`. The names are imported lazily, because every
 # weaveipam process imports this package.

@@ -6,7 +6,7 @@ spec:
   destination: {server: "https://kubernetes.default.svc", namespace: kube-system}
   source:
     repoURL: https://git.example.org/weaveipam.git
-    targetRevision: v0.13.0
+    targetRevision: v0.14.0
     path: deploy/helm/weaveipam
     helm:
       valuesObject:

@@ -4,7 +4,7 @@ metadata: {name: weaveipam, namespace: flux-system}
 spec:
   interval: 10m
   url: https://git.example.org/weaveipam.git
-  ref: {tag: v0.13.0}
+  ref: {tag: v0.14.0}
 ---
 apiVersion: helm.toolkit.fluxcd.io/v2
 kind: HelmRelease

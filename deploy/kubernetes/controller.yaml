@@ -259,7 +259,7 @@ spec:
           type: spc_t
       containers:
         - name: controller
-          image: weaveipam:0.13.0
+          image: weaveipam:0.14.0
           args:
             - controller
             - --http=127.0.0.1:6786

@@ -43,7 +43,7 @@ def _measurement_names() -> Collection[str]:
 
 
 @examples(
-    "bench                                   # run all benchmarks (two hours)",
+    "bench                                   # run all benchmarks (three hours)",
     "bench --only cni,podnet                 # run only these benchmarks",
     "bench --only ''                         # only regenerate the report",
     "bench --share 0.1 --out /tmp/b.md       # get a rough result in another file",

@@ -39,7 +39,7 @@ plugins, Flannel, kube-router, keepalived and MetalLB. The programs take turns o
 more reliable than absolute times. For the cost of gossip in large clusters, see [Scale](scale.md).
 
 `make bench` generates this page, and writes all results to [benchmarks.json](benchmarks.json).
-It needs root, an idle machine and about two hours. `make bench ARGS="--only podnet"` measures one part.
+It needs root, an idle machine and about three hours. `make bench ARGS="--only podnet"` measures one part.
 
 The parts are not always measured together, so compare absolute times only between tables from the same
 [machine](#machines). The published comparisons used Flannel v0.28.9, kube-router v2.11.1 and MetalLB v0.16.1.

@@ -38,3 +38,6 @@ releaseSeries:
   - major: 0
     minor: 13
     contract: v1beta2
+  - major: 0
+    minor: 14
+    contract: v1beta2

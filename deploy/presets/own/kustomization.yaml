@@ -12,7 +12,7 @@ components:
 images:
   - name: weaveipam
     newName: weaveipam
-    newTag: 0.13.0
+    newTag: 0.14.0
 configMapGenerator:
   - name: weaveipam
     namespace: kube-system

@@ -39,7 +39,7 @@ spec:
           type: spc_t
       containers:
         - name: grpc
-          image: weaveipam:0.13.0
+          image: weaveipam:0.14.0
           args:
             - grpc
             - --insecure-nephio=[::]:9999  # IPv4 too

@@ -49,7 +49,7 @@ spec:
         # addresses, which makes the node Ready. Both stay on the host, so the node stays Ready during
         # restarts.
         - name: cni-install
-          image: weaveipam:0.13.0
+          image: weaveipam:0.14.0
           args:
             - cni
             - install
@@ -74,7 +74,7 @@ spec:
               mountPath: /opt/cni/bin
       containers:
         - name: weaveipam
-          image: weaveipam:0.13.0
+          image: weaveipam:0.14.0
           args:
             - agent
             - --kubernetes
@@ -157,7 +157,7 @@ spec:
               readOnly: true
         # Manages routes to pods on other nodes and firewall rules, and writes the CNI configuration.
         - name: routes
-          image: weaveipam:0.13.0
+          image: weaveipam:0.14.0
           args:
             - routes
             - --config=/etc/weaveipam/config.toml

@@ -98,7 +98,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: controller
-          image: weaveipam:0.13.0
+          image: weaveipam:0.14.0
           args:
             - controller
             - --only-claims
@@ -141,7 +141,7 @@ spec:
               mountPath: /run/weaveipam
         # This daemon is private to the pod, and has no peers.
         - name: daemon
-          image: weaveipam:0.13.0
+          image: weaveipam:0.14.0
           args:
             - agent
             - --name=$(POD_NAME)

@@ -43,7 +43,7 @@ spec:
           type: spc_t
       containers:
         - name: netbox
-          image: weaveipam:0.13.0
+          image: weaveipam:0.14.0
           args:
             - netbox
             - sync

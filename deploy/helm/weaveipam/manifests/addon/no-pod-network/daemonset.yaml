@@ -31,7 +31,7 @@ spec:
         # Reinstalls a deleted plugin. It is a separate container, so that no process that listens on the
         # network can write the host's binaries.
         - name: cni-restore
-          image: weaveipam:0.13.0
+          image: weaveipam:0.14.0
           args: [cni, install, --no-conflist, --watch]
           resources:
             requests:

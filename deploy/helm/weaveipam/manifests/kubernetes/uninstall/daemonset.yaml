@@ -38,7 +38,7 @@ spec:
       initContainers:
         # The log shows which pods block the cleanup, and what has been removed.
         - name: uninstall
-          image: weaveipam:0.13.0
+          image: weaveipam:0.14.0
           args:
             - uninstall
             - --root=/host
@@ -58,7 +58,7 @@ spec:
       containers:
         # Starts once the node is clean.
         - name: done
-          image: weaveipam:0.13.0
+          image: weaveipam:0.14.0
           command: [sleep, infinity]
           securityContext:
             allowPrivilegeEscalation: false

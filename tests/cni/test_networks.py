@@ -245,12 +245,14 @@ async def test_a_pool_that_is_not_for_pods_serves_containers_only_on_request(nod
         ChangePool("vms", None, parse_pool({"name": "vms", "ranges": "10.1.0.0/24", "pods": False}))
     )
 
-    async def add(ipam: dict[str, Any]) -> Any:
-        call = node.make_call("ADD", node.conf("1.1.0", {"type": "weaveipam", **ipam}), "c", CNI_ARGS=args)
+    async def add(container: str, **ipam: Any) -> Any:
+        stdin = node.conf("1.1.0", {"type": "weaveipam", **ipam})
+        call = node.make_call("ADD", stdin, container, CNI_ARGS=args)
         return json.loads((await Plugin(node.ask).handle(call)).stdout)
 
-    assert "vms is not for pods" in (await add({}))["msg"]
-    assert (await add({"pools": ["vms"]}))["ips"][0]["address"].startswith("10.1.0.")
+    assert "vms is not for pods" in (await add("a"))["msg"]
+    for result in (await add("b", pools=["vms"]), await add("c", range="10.1.0.16/28")):
+        assert result["ips"][0]["address"].startswith("10.1.0.")
 
 
 async def test_a_reboot_releases_an_imported_pod(node: Host, tmp_path: Path) -> None:

@@ -183,7 +183,8 @@ def _implied_by_ranges(request: PoolChoice, want: Want, pools: Pools) -> frozens
     machines.
     """
     overlapping = _overlapping(request.network, want, pools)
-    manual = [it for it in overlapping if (it.is_opt_in_for_pods if request.subject.name else it.is_opt_in)]
+    is_container = bool(request.subject.name) or request.subject.is_container
+    manual = [it for it in overlapping if (it.is_opt_in_for_pods if is_container else it.is_opt_in)]
     is_covered = not _addresses_outside(manual, want)
 
     def is_implied(pool: Pool) -> bool:

@@ -10,7 +10,7 @@ import pytest
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 OWN_RELEASE = re.compile(r"(?<![\w.])(?<!CNI )(?<!\), version )(?<!weaveipam[:/-])0\.\d+\.\d+(?!\.?\d)")
 """A version in a sentence. Those in the name of an image or file are kept current by `make generate`."""
-PROVENANCE = re.compile(r"weaveipam \S+ \(commit \w+\)|\| 0\.\d+\.\d+ (?=\|)")
+PROVENANCE = re.compile(r"weaveipam \S+ \(commit \w+\)|\| 0\.\d+\.\d+(-dev)? (?=\|)")
 """The release that a benchmark measured, or a table cell with the release that was last tested."""
 CNI_VERSION = "0.4.0"
 """The default of `cni_version`, which tables name without the word CNI."""

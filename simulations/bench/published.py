@@ -167,6 +167,8 @@ The parts are not always measured together, so compare absolute times only betwe
                 *("500 Services at once", "500 Services at once, API writes"),
                 "A new Service, with 500 existing, until its announcement",
                 "A new Service, with 500 existing, CPU time of all nodes",
+                "30 Services after a rolling drain, share of the busiest node",
+                "30 Services after a rolling drain, until they have spread",
                 *("An idle node, memory", "An idle node, CPU"),
                 *("The controller, memory", "Its standby, memory", "Idle API reads per minute"),
             ),
@@ -238,6 +240,12 @@ The parts are not always measured together, so compare absolute times only betwe
                 "`Client.pool`",
                 "`GET /v1/cluster/allocations?search=shop/web`",
                 "peak memory of `allocations -o json`",
+            ),
+        ),
+        Excerpt(
+            title="Commands for all keys",
+            rows=_rows(
+                "Commands for all keys", "duration", "peak memory of the command", "peak memory of a daemon"
             ),
         ),
         Excerpt(

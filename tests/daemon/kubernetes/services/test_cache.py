@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import json
 import math
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import replace
 from functools import partial
@@ -20,6 +21,8 @@ from simulations.testbeds.hosts.announcing_cluster import create_service, create
 from simulations.testbeds.installation import ACCOUNT, apply, install
 from simulations.testbeds.waiting import async_wait_until
 from weaveipam.daemon.kubernetes.services.cache import (
+    BATCH_S,
+    BURST,
     ServiceCache,
     read_service,
 )
@@ -54,6 +57,8 @@ class Mirror:
         self.cache = cache
         self.updates = 0
         """The number of Services that the changes have listed."""
+        self.batches = 0
+        """How often the changes have listed any Service."""
         self._services: dict[str, AnnouncedService | None] = {}
 
     def snapshot(self) -> Snapshot | None:
@@ -62,6 +67,7 @@ class Mirror:
         if changes is None:
             return None
         self.updates += len(changes.services)
+        self.batches += bool(changes.services)
         self._services.update(changes.services)
         return Snapshot(tuple(filter(None, self._services.values())), tuple(changes.servers))
 
@@ -226,6 +232,30 @@ async def test_a_new_service_needs_no_request(own_api_server: ApiServer) -> None
             assert client.slice_reads == 2, "one list and one watch"
         async with following(client) as until:
             assert [*"b" * count, "c"] == nodes_in(await until(Mirror.snapshot))
+
+
+@pytest.mark.slow
+async def test_many_new_services_arrive_in_batches(own_api_server: ApiServer) -> None:
+    """After a burst, the number of batches depends only on the time, and the last Service arrives too."""
+    count = 3 * BURST
+
+    def is_complete(services: Mirror) -> bool:
+        return len((services.snapshot() or Snapshot(())).services) == count
+
+    record = Condition(RECORD, True, "Assigned", text_of([GOOD]))
+    status = {
+        "loadBalancer": {"ingress": [{"ip": GOOD.address}]},
+        "conditions": with_conditions({"metadata": {"generation": 0}}, record),
+    }
+    spec = {"type": "LoadBalancer", "ports": [{"port": 80}]}
+    async with Client(from_kubeconfig([own_api_server.kubeconfig])) as client, following(client) as until:
+        await until(Mirror.snapshot)
+        began, complete = time.monotonic(), asyncio.ensure_future(until(is_complete))
+        for name in (f"web-{number}" for number in range(count)):
+            await client.create(SERVICES, {"metadata": {"name": name}, "spec": spec}, "default")
+            await client.patch(SERVICES, name, {"status": status}, "default", part="status")
+
+        assert (await complete).batches <= BURST + 1 + (time.monotonic() - began) / BATCH_S
 
 
 @pytest.mark.slow

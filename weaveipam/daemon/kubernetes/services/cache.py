@@ -49,6 +49,13 @@ from weaveipam.kube.watch import MAX_BACKOFF_S, Changes, follow
 
 LENGTH_MIN = 8
 """The minimum prefix length of an address on an interface, as in PureLB."""
+BURST, BATCH_S = 30, 1.0
+"""
+The first `BURST` of many new Services are passed on immediately, and the rest in one batch every `BATCH_S`.
+
+A batch causes elections, reports and a gossiped profile, which cost much more than each Service in it.
+A change to any other Service never waits.
+"""
 
 _ADVICE = "To announce addresses, set the Helm value services.enabled or apply deploy/services"
 _API_SERVER = f"{SERVICE_NAME}=kubernetes"
@@ -99,6 +106,10 @@ class ServiceCache:
         """The EndpointSlices of the API server, by UID. None until they are listed."""
         self._pending = set(known)
         """The names of the Services for the next `take_changes`."""
+        self._new: set[str] = set()
+        """The names of the Services that have appeared since the last batch."""
+        self._next_batch_at = -math.inf
+        self._batch_timer: asyncio.TimerHandle | None = None
         self._endpoints = EndpointCache(self._watch_slices, self._note_endpoints)
         self._allowed = asyncio.Event()
         """Set once the Services have been listed."""
@@ -134,15 +145,30 @@ class ServiceCache:
     def take_changes(self) -> ServiceChanges | None:
         """Returns the changes since the last call, or None until all initial lists have arrived."""
         texts = [text for part in (self._servers or {}).values() for text in part["addresses"]]
-        services: dict[str, AnnouncedService | None] = dict.fromkeys(self._pending)
+        names = set() if self._holds_back() else self._pending
+        services: dict[str, AnnouncedService | None] = dict.fromkeys(names)
         if not self._is_disabled and self._services != {}:
             if self._services is None or self._servers is None or not self._endpoints.is_complete:
                 return None
             texts += parse_addresses([urlsplit(self._client.access.server).hostname])
-            for name in self._pending & self._services.keys():
+            for name in names & self._services.keys():
                 services[name] = self._endpoints.attach(self._services[name])
-        self._pending.clear()
+        if not self._new.isdisjoint(names):
+            now = time.monotonic()
+            self._next_batch_at = min(max(self._next_batch_at, now - BURST * BATCH_S), now) + BATCH_S
+            self._new.clear()
+        self._pending.difference_update(services)
         return ServiceChanges(services, sorted(set(texts)))
+
+    def _holds_back(self) -> bool:
+        """Returns whether the pending changes must wait. If so, `changed` is called when they are due."""
+        wait_s = self._next_batch_at - time.monotonic()
+        if wait_s <= 0 or not self._pending or not self._pending <= self._new:
+            return False
+        if self._batch_timer:
+            self._batch_timer.cancel()
+        self._batch_timer = asyncio.get_running_loop().call_later(wait_s, self._changed)
+        return True
 
     async def follow(self) -> None:
         """Runs the watches whenever the daemon has permission for them, until cancelled."""
@@ -157,6 +183,7 @@ class ServiceCache:
 
     def repeat_changes(self, known: Iterable[str]) -> None:
         """Makes the next `take_changes` include all Services, and those that the caller has as `known`."""
+        self._new.clear()
         self._pending.update(known)
         if self._endpoints.is_listed:
             self._pending.update(self._services or ())
@@ -267,6 +294,7 @@ class ServiceCache:
         self.unannounced |= {_name_of(it): it["unannounced"] for it in changes.items if it.get("unannounced")}
         # Most updates, such as the controller's record of the announcing node, do not affect the election.
         changed = [name for name, new in announced.items() if changes.version or new != services.get(name)]
+        self._new.update(name for name in changed if name not in services)
         services.update(announced)
         self._uids |= {_name_of(item): item["metadata"]["uid"] for item in changes.items if "service" in item}
         self._pending.update(removed)
@@ -278,7 +306,7 @@ class ServiceCache:
 
     def _note_endpoints(self, services: Iterable[str]) -> None:
         self._pending.update(services)
-        if self._pending:
+        if self._pending and not self._holds_back():
             self._changed()
 
     def _note_servers(self, changes: Changes) -> None:

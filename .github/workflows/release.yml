@@ -23,7 +23,7 @@ jobs:
   ci:
     uses: ./.github/workflows/privileged.yml
     with:
-      command: .ci/run && make image && .ci/run fresh image
+      command: CI_ALL_CASES=1 .ci/run && make image && .ci/run fresh image
     permissions:
       contents: read
 

@@ -98,6 +98,18 @@ def test_named_steps_prepare_what_they_need(repository: Path) -> None:
     assert run(repository, "cni", FAILING="wheel")[::2] == (1, [*SETUP, "wheel"])
 
 
+def test_each_commit_runs_other_cases(repository: Path) -> None:
+    """The turn advances with each commit, in the foreground and background, unless all cases are wanted."""
+
+    def turns(**variables: str) -> list[str]:
+        return re.findall(r"--turn=(\d+)", " ".join(run(repository, **variables)[2]))
+
+    assert turns() == ["2", "2"]
+    commit(repository, "CHANGELOG.md")
+    assert turns() == ["3", "3"]
+    assert turns(CI_ALL_CASES="1") == []
+
+
 def test_every_commit_of_a_branch_selects_long_tests(repository: Path) -> None:
     """Changes count from the merge base with main or origin/main, unless CI_BASE names another commit."""
     git(repository, "switch", "--create", "topic")

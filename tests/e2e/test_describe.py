@@ -30,7 +30,7 @@ from weaveipam.controller.secondary_networks.nads import NADS
 from weaveipam.kube.client import EVENTS, PODS, Object
 from weaveipam.kube.service_status import SERVICES
 
-pytestmark = [pytest.mark.slow, pytest.mark.root]
+pytestmark = [pytest.mark.slow, pytest.mark.rotates, pytest.mark.root]
 
 
 @pytest.fixture

@@ -26,7 +26,7 @@ from support.machine_claims import DEPLOY
 from support.task_faults import BREAK_ELECTION, PLANTED, REPAIR_ELECTION, send_order, with_faults
 from weaveipam.kube.service_status import Announced
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.rotates]
 
 ADDRESS = find_address("172.30.0.200", ["node-1", "node-2"])
 LIFETIME_S = 60

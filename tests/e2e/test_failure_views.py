@@ -28,7 +28,7 @@ from weaveipam.kube.discovery import SLICES
 from weaveipam.kube.objects import condition_of
 from weaveipam.kube.service_status import ANNOUNCED_BY, SERVICES
 
-pytestmark = [pytest.mark.slow, pytest.mark.root]
+pytestmark = [pytest.mark.slow, pytest.mark.rotates, pytest.mark.root]
 
 Step = Callable[[World], Awaitable[object]]
 HEALTHY = (f"service {TENANT}/bystander", "pool quiet", f"pod {TENANT}/neighbour")

@@ -21,7 +21,7 @@ from support.releases import PREVIOUS, RELEASE_0_12, RELEASE_0_13, check_out
 from weaveipam import __version__
 from weaveipam.config.cluster_facts import ENFORCE_BINDING, KUBE_ROUTER
 
-pytestmark = [needs_helm, pytest.mark.slow]
+pytestmark = [needs_helm, pytest.mark.slow, pytest.mark.rotates]
 
 CHART = "deploy/helm/weaveipam"
 INSTALL = f"helm install weaveipam {CHART} -n kube-system"

@@ -24,6 +24,7 @@ from support.real_page import running, serving_ui
 
 pytestmark = [
     pytest.mark.slow,
+    pytest.mark.rotates,
     pytest.mark.skipif(chromium() is None, reason="needs a browser: apt-get install chromium"),
 ]
 

@@ -15,6 +15,7 @@ from support.made_page import showing
 
 pytestmark = [
     pytest.mark.slow,
+    pytest.mark.rotates,
     pytest.mark.skipif(chromium() is None, reason="needs a browser: apt-get install chromium"),
 ]
 

@@ -28,6 +28,8 @@ from weaveipam.kube.client import Kind
 from weaveipam.kubectl.preflight.reader import Object, scalar_in
 from weaveipam.kubectl.preflight.rules import MIGRATIONS
 
+pytestmark = pytest.mark.rotates
+
 IMAGE = "--image registry.example.org/weaveipam"
 KUBEADM = """
 apiVersion: kubeadm.k8s.io/v1beta4

@@ -18,6 +18,8 @@ from simulations import scenarios
 from simulations.cli import program
 from simulations.sources import HOME
 
+pytestmark = pytest.mark.rotates
+
 SMALL = ("run", "--scenario", "idle", "--nodes", "3", "--minutes", "0.1")
 """A run that takes a second."""
 

@@ -21,7 +21,7 @@ from weaveipam.controller.services.settings import GROUPS
 from weaveipam.kube.client import Object
 from weaveipam.kube.service_status import ASSIGNED, FOREIGN_STATUS, SERVICES
 
-pytestmark = [pytest.mark.slow, pytest.mark.root]
+pytestmark = [pytest.mark.slow, pytest.mark.rotates, pytest.mark.root]
 
 NODE, OLD, CLIENT = "node-1", "172.30.0.1", "172.30.0.100"
 COMMAND = "kubectl weaveipam take-over --renumber"

@@ -59,7 +59,7 @@ def test_nothing_is_published_before_the_tests() -> None:
     oldest, *_, newest = re.findall(r"Python :: (3\.\d+)", (ROOT / "pyproject.toml").read_text())
 
     assert [None, None, ["test", "ci"], "image", "files"] == [job.get("needs") for job in jobs.values()]
-    assert {"command": ".ci/run && make image && .ci/run fresh image"} == jobs["ci"]["with"]
+    assert {"command": "CI_ALL_CASES=1 .ci/run && make image && .ci/run fresh image"} == jobs["ci"]["with"]
     assert [oldest, newest] == tests["strategy"]["matrix"]["python"]
 
 

@@ -57,8 +57,8 @@ class Mirror:
         self.cache = cache
         self.updates = 0
         """The number of Services that the changes have listed."""
-        self.batches = 0
-        """How often the changes have listed any Service."""
+        self.reads = 0
+        """How often the changes were taken."""
         self._services: dict[str, AnnouncedService | None] = {}
 
     def snapshot(self) -> Snapshot | None:
@@ -67,7 +67,7 @@ class Mirror:
         if changes is None:
             return None
         self.updates += len(changes.services)
-        self.batches += bool(changes.services)
+        self.reads += 1
         self._services.update(changes.services)
         return Snapshot(tuple(filter(None, self._services.values())), tuple(changes.servers))
 
@@ -236,7 +236,7 @@ async def test_a_new_service_needs_no_request(own_api_server: ApiServer) -> None
 
 @pytest.mark.slow
 async def test_many_new_services_arrive_in_batches(own_api_server: ApiServer) -> None:
-    """After a burst, the number of batches depends only on the time, and the last Service arrives too."""
+    """After a burst, the number of wake-ups depends only on the time, and the last Service arrives too."""
     count = 3 * BURST
 
     def is_complete(services: Mirror) -> bool:
@@ -255,7 +255,10 @@ async def test_many_new_services_arrive_in_batches(own_api_server: ApiServer) ->
             await client.create(SERVICES, {"metadata": {"name": name}, "spec": spec}, "default")
             await client.patch(SERVICES, name, {"status": status}, "default", part="status")
 
-        assert (await complete).batches <= BURST + 1 + (time.monotonic() - began) / BATCH_S
+        reads = (await complete).reads
+
+    # The initial lists add a few wake-ups, and each timer can fire too early once.
+    assert reads <= BURST + 10 + 2 * (time.monotonic() - began) / BATCH_S
 
 
 @pytest.mark.slow

@@ -145,7 +145,7 @@ class ServiceCache:
     def take_changes(self) -> ServiceChanges | None:
         """Returns the changes since the last call, or None until all initial lists have arrived."""
         texts = [text for part in (self._servers or {}).values() for text in part["addresses"]]
-        names = set() if self._holds_back() else self._pending
+        names = self._pending if self._has_due_changes() else set()
         services: dict[str, AnnouncedService | None] = dict.fromkeys(names)
         if not self._is_disabled and self._services != {}:
             if self._services is None or self._servers is None or not self._endpoints.is_complete:
@@ -160,15 +160,15 @@ class ServiceCache:
         self._pending.difference_update(services)
         return ServiceChanges(services, sorted(set(texts)))
 
-    def _holds_back(self) -> bool:
-        """Returns whether the pending changes must wait. If so, `changed` is called when they are due."""
+    def _has_due_changes(self) -> bool:
+        """Returns whether there are changes to pass on. If they must wait, this schedules `changed`."""
         wait_s = self._next_batch_at - time.monotonic()
         if wait_s <= 0 or not self._pending or not self._pending <= self._new:
-            return False
+            return bool(self._pending)
         if self._batch_timer:
             self._batch_timer.cancel()
         self._batch_timer = asyncio.get_running_loop().call_later(wait_s, self._changed)
-        return True
+        return False
 
     async def follow(self) -> None:
         """Runs the watches whenever the daemon has permission for them, until cancelled."""
@@ -270,7 +270,7 @@ class ServiceCache:
                 async with contextlib.aclosing(start(self._client, kind, namespace, fields=fields)) as stream:
                     async for changes in stream:
                         note(changes)
-                        is_news = changes.version or self._pending or self.last_error
+                        is_news = changes.version or self.last_error or self._has_due_changes()
                         is_listed = True
                         self.last_error, self.is_forbidden, self._is_disabled = "", False, False
                         if is_news:
@@ -306,7 +306,7 @@ class ServiceCache:
 
     def _note_endpoints(self, services: Iterable[str]) -> None:
         self._pending.update(services)
-        if self._pending and not self._holds_back():
+        if self._has_due_changes():
             self._changed()
 
     def _note_servers(self, changes: Changes) -> None:

@@ -108,6 +108,7 @@ def test_each_commit_runs_other_cases(repository: Path) -> None:
     commit(repository, "CHANGELOG.md")
     assert turns() == ["3", "3"]
     assert turns(CI_ALL_CASES="1") == []
+    assert run(repository, "realtime", FAILING="test-all")[1].endswith("\nCI_ALL_CASES=1 .ci/run realtime\n")
 
 
 def test_every_commit_of_a_branch_selects_long_tests(repository: Path) -> None:

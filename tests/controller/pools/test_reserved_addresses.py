@@ -195,7 +195,8 @@ async def test_check_warns_of_users_that_did_not_ask_for_a_reserved_address(
         (finding,) = await findings_after(1)
         assert "reserved-address-in-use" == finding["kind"]
         users = "10.32.0.8 by pod team/any on n1, 192.0.2.10 by service/team/any/192.0.2.10 on n1"
-        assert f"printers were assigned before they were reserved: {users}. " in finding["detail"]
+        assert finding["summary"].endswith(f"printers were assigned before they were reserved: {users}.")
+        assert ["Restart", "If"] == [step.split()[0] for step in finding["steps"]]
 
         daemon.ask("DELETE", "/v1/allocations/any")
         await cluster.change(SERVICES, "any", metadata={"annotations": {"weaveipam.io/re-evaluate": "true"}})

@@ -758,6 +758,7 @@ def checked(daemon: Daemon, *flags: str) -> dict[str, str]:
     result = CliRunner().invoke(program, ["check", *flags, "-o", "json", "--socket", str(daemon.socket)])
     problems = json.loads(result.stdout)
     assert result.exit_code == (4 if problems else 0)
+    assert not [each for each in problems if "lists all differences" in each["summary"]], "that is a step"
     return {each["kind"]: each["detail"] for each in problems if each["kind"].startswith("netbox-")}
 
 

@@ -14,7 +14,7 @@ from weaveipam.client.results import Allocation
 from weaveipam.controller.address_set import AddressSet, address_set
 from weaveipam.controller.pool_cache import user_of
 from weaveipam.controller.services.service import Service, parse_ips
-from weaveipam.core.protocol.findings import FINDINGS_MAX, one_line
+from weaveipam.core.protocol.findings import FINDINGS_MAX, RESERVED_ADDRESS_STEPS, one_line
 from weaveipam.core.protocol.values import MANAGED_BY_LABEL
 from weaveipam.kube.client import PODS, Client, ForbiddenError, Object
 from weaveipam.kube.service_status import SERVICES
@@ -22,10 +22,6 @@ from weaveipam.kube.service_status import SERVICES
 _ADDRESS = re.compile(r"[0-9a-fA-F:.]+")
 _NAME = re.compile(r"[a-z0-9][a-z0-9.-]*")
 _USERS_CHARACTERS_MAX = 450
-_ADVICE = (
-    "Restart these pods, annotate these Services with weaveipam.io/re-evaluate=true, or replace these "
-    "machines, which changes their addresses. If they may keep them, narrow or delete the reservation."
-)
 
 
 class ReservedUsers:
@@ -74,7 +70,7 @@ class ReservedUsers:
     def _describe(self, users: Iterable[str]) -> str:
         return (
             f"Addresses of WeaveReservation {self._name} were assigned before they were reserved: "
-            f"{one_line(', '.join(users), _USERS_CHARACTERS_MAX)}. {_ADVICE}"
+            f"{one_line(', '.join(users), _USERS_CHARACTERS_MAX)}. {' '.join(RESERVED_ADDRESS_STEPS)}"
         )
 
 

@@ -32,6 +32,15 @@ The cluster scan sees only the text of the kubelet's events, and reports such a 
 """
 OBJECT_UNSERVED = "object-unserved"
 RESERVED_ADDRESS_IN_USE = "reserved-address-in-use"
+RESERVED_ADDRESS_STEPS = (
+    (
+        "Restart these pods, annotate these Services with weaveipam.io/re-evaluate=true, or replace these "
+        "machines, which changes their addresses."
+    ),
+    "If they may keep them, narrow or delete the reservation.",
+)
+NETBOX_STEPS = ("`weaveipam netbox diff` lists all differences.",)
+"""The controller and NetBox's process report a finding as one text, in which the daemon finds these steps."""
 BGP_STATUS_UNKNOWN = "bgp-status-unknown"
 SERVICE_UNANNOUNCED = "service-unannounced"
 POLICY_RULES_MISSING = "policy-rules-missing"
@@ -63,7 +72,7 @@ class Problem:
     kind: str
     """A stable kebab-case name."""
     summary: str
-    """What is wrong. It can quote a user's text, which a step must not, because steps are shown as advice."""
+    """What is wrong. Only this part may quote a user's text, because steps are shown as advice."""
     subject: str = ""
     """What the finding is about, such as a pool, an address or an object. Empty if it needs no subject."""
     causes: tuple[Reference, ...] = ()

@@ -7,14 +7,13 @@ from contextlib import suppress
 
 from weaveipam.client.errors import DaemonError
 from weaveipam.client.internal_client import InternalClient
-from weaveipam.core.protocol.findings import Problem
+from weaveipam.core.protocol.findings import NETBOX_STEPS, Problem
 from weaveipam.integrations.netbox.entries import Discrepancy
 
 FAILED = "failed"
 """The problem kind for an error. All other kinds are the same as in `weaveipam netbox diff`."""
 SUMMARY_CHARACTERS_MAX = 900
-"""The maximum length of a summary. Together with `_ADVICE`, it fits the limit of the daemon's API."""
-_ADVICE = " `weaveipam netbox diff` lists all differences."
+"""The maximum length of a summary. Together with its steps, it fits the limit of the daemon's API."""
 
 
 def summarise_blocked(blocked: Iterable[Discrepancy]) -> Iterator[Problem]:
@@ -42,4 +41,4 @@ def _detail(kind: str, messages: Iterable[str]) -> str:
     """Joins messages into one printable line. They can quote arbitrary text that users entered in NetBox."""
     text = "".join(character if character.isprintable() else "?" for character in "; ".join(messages))
     text = text[:SUMMARY_CHARACTERS_MAX].rstrip(".") + "."
-    return text if kind == FAILED else text + _ADVICE
+    return text if kind == FAILED else " ".join((text, *NETBOX_STEPS))

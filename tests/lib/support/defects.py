@@ -553,7 +553,7 @@ DEFECTS = (
             "if not request.wants: return self._repeats.respond(..., ..., ...)",
         ),
         caught_by="idempotence",
-        seed=1,
+        seed=4,
     ),
     defect(
         "allocation-not-stored",
@@ -625,7 +625,7 @@ DEFECTS = (
         "A search waits for ever for a donor whose answer was lost.",
         Mutation(PeerRequests.ask, "now + self._timeout_s(message)", "float('inf')"),
         caught_by="liveness bounded convergence",
-        seed=3,
+        seed=8,
     ),
     defect(
         "taken-back-is-lost",
@@ -633,7 +633,7 @@ DEFECTS = (
         Mutation(Pools.put_back, "pool_space.space.add(...)", "None"),
         Mutation(Pools.put_back, "pool_space.space.resume_cooldown(..., ...)", "None"),
         caught_by="fenced work liveness bounded",
-        seed=13,
+        seed=14,
     ),
     defect(
         "time-begins-half-over",

@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 
 from ring.address import Family, Range
-from support.cluster import Cluster, MakeCluster, MakePool
+from support.cluster import Cluster, MakeCluster, MakePool, messages
 from weaveipam.core.decisions.housekeeping import CHECKS_FOR_OTHERS
 from weaveipam.core.protocol import codec
 from weaveipam.core.protocol.effects import Send
 from weaveipam.core.protocol.messages.transfer import Grant, GrantAck
-from weaveipam.core.protocol.messages.voting import AdmissionRequest
+from weaveipam.core.protocol.messages.voting import AdmissionRequest, Promise
 from weaveipam.core.protocol.records import Identity, Left
 from weaveipam.core.protocol.requests.allocation import Allocate, GetAllocations, Release, Want
 from weaveipam.core.protocol.requests.membership import (
@@ -185,6 +185,20 @@ def test_the_only_elector_waits_while_no_other_answers(cluster: MakeCluster, mak
     world.start("b")
     wait(world, "a", 20)
     assert {world.hosts["b"].peer} == state(world, "b").electors
+
+
+def test_the_only_elector_waits_for_a_slow_successor(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """It does not keep electing itself although each promise arrives after the usual grace period."""
+    world = cluster()
+    world.add("a", seeds="a", pools=(make_pool("p", "10.0.0.0/24"),))
+    world.add("b", join="a")
+    world.run(2)
+    world.delay = lambda _, send: 1.0 * any(isinstance(message, Promise) for message in messages(send))
+
+    leave(world, "a")
+
+    assert {world.hosts["b"].peer} == state(world, "b").electors
+    assert state(world, "b").config.number < 5
 
 
 def test_the_next_identity_starts_without_promises(three: Cluster) -> None:

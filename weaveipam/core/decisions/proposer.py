@@ -336,7 +336,7 @@ class Proposer:
         self.progress.objections.pop(self._acceptor.me, None)
         self._round, self._round_began_at = self.proposal.ballot.round, now
         self._retry.start(now)
-        self._grace_until = math.inf if self.proposal.needs_all() else now + self._settings.donor_timeout_s
+        self._grace_until = math.inf if self.proposal.needs_all() else now + self._grace_s()
         steps: list[Step] = [*self._acceptor.save(state, now)]
         own_promise = self._lists.build_promise(request, now)
         if own_promise.offer:
@@ -344,6 +344,15 @@ class Proposer:
             return [*steps, *self._lists.collect(self._acceptor.me, own_promise, self._count_promise, now)]
         self._add_promise(self._acceptor.me, own_promise)
         return [*steps, *self._send_requests(self.proposal.awaited), *self._advance_ballot(now)]
+
+    def _grace_s(self) -> float:
+        """
+        Returns for how long a ballot waits for the promises that it does not need.
+
+        An elector that resigns waits longer, because it would elect itself again if all promises were late.
+        """
+        is_resigning = self.request is not None and self._acceptor.me in self.request.retired
+        return self._settings.recently_heard_s if is_resigning else self._settings.donor_timeout_s
 
     def _add_promise(self, member: Peer, promise: Promise) -> None:
         assert self.proposal is not None, "promises are for a ballot"

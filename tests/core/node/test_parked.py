@@ -7,7 +7,7 @@ import pytest
 from ring.address import Family
 from support.cluster import Cluster, pool
 from weaveipam.core.protocol.decisions import ClusterConfig
-from weaveipam.core.protocol.messages.voting import Decided
+from weaveipam.core.protocol.messages.voting import Decided, Prepare
 from weaveipam.core.protocol.notifications import DecisionsApplied
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.requests.conflicts import GetCheck
@@ -138,6 +138,21 @@ def test_a_marked_member_gets_no_addresses_until_its_mark_has_ended() -> None:
     keys = [f"pod-{number}" for number in range(owned(it, "p") + 2)]
     assert len({it.allocate("p", key).addresses for key in keys}) == len(keys)
     assert absent(it) == set()
+
+
+def test_a_marked_member_without_a_quorum_says_why_it_gets_no_addresses() -> None:
+    """Its only running peer has free addresses, but must not transfer them."""
+    it = parked(cidr="10.0.0.0/28")
+    it.lose(Prepare, of="p")
+    it.start("p")
+    it.run(2)
+    it.crash("a")
+    it.crash("b")
+
+    asked = [it.ask("p", Allocate(f"pod-{number}")) for number in range(owned(it, "p", at="p") + 1)]
+    it.run(30)
+
+    assert "this daemon is marked as absent" in it.responses[asked[-1]].detail
 
 
 def test_heirs_that_miss_several_removals_adopt_all_names() -> None:

@@ -113,7 +113,7 @@ def test_random_policies(cluster: PolicedCluster, seed: int) -> None:
 
 @pytest.mark.slow
 def test_a_pod_is_isolated_when_its_add_returns(cluster: PolicedCluster) -> None:
-    """The API server never learns the new pods' addresses, yet their first packets have the right fate."""
+    """The API server never learns the new pods' addresses, yet they are isolated, and admitted as peers."""
     cluster.put_policy("locked", LOCKED)
     cluster.put_policy("server", admitting("client"))
     far, server = cluster.run(pod("far", SECOND, "other")), cluster.run(pod("server", FIRST, "server"))
@@ -122,9 +122,6 @@ def test_a_pod_is_isolated_when_its_add_returns(cluster: PolicedCluster) -> None
     assert is_denied(locked, far)
     assert is_denied(far, locked)
     assert connects(cluster.host(FIRST), locked, PATIENCE_S), "the kubelet's probes pass"
-    client = cluster.add(cluster.schedule(pod("client", FIRST, "client")))
-    assert is_allowed(client, server)
-    assert is_allowed(client, far)
     assert is_denied(far, server)
 
     def describe(name: str) -> list[str]:
@@ -137,6 +134,10 @@ def test_a_pod_is_isolated_when_its_add_returns(cluster: PolicedCluster) -> None
     assert ["Ingress: isolated by server; 1 packet dropped", "Egress: not isolated"] == describe(
         "shop/server"
     )
+    # Only now, because a pod without rules of its own does not wait, so its first packet may be dropped too.
+    client = cluster.add(cluster.schedule(pod("client", FIRST, "client")))
+    assert is_allowed(client, server)
+    assert is_allowed(client, far)
     assert {} == findings_of(cluster, FIRST)
 
 

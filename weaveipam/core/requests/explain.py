@@ -297,7 +297,9 @@ def why_not_from_reserve(local: LocalState, query: AddressQuery, request: Alloca
     return f"containers get addresses only from this host's boot reserve, but {cause}"
 
 
-def why_late(waiting: WaitingClient, search: Search | None, why_not_ready: str) -> str:
+def why_late(
+    waiting: WaitingClient, search: Search | None, why_not_ready: str, *, is_absent: bool = False
+) -> str:
     """
     Explains why a request got no address before its deadline.
 
@@ -305,9 +307,15 @@ def why_late(waiting: WaitingClient, search: Search | None, why_not_ready: str) 
         waiting: The request.
         search: The search that the request was waiting for, if any.
         why_not_ready: Why this daemon may not request addresses from other members yet, or empty if it may.
+        is_absent: Whether this daemon is marked as absent.
     """
     if why_not_ready:
         return f"the daemon is not ready: {why_not_ready}"
+    if is_absent and search is not None:
+        return (
+            "this daemon is marked as absent, so it receives no addresses until it reaches a majority of the "
+            "electors. Run `weaveipam check`."
+        )
     searches = [*waiting.failed.values()]
     if search is not None:
         searches.append(search)

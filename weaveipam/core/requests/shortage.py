@@ -34,11 +34,6 @@ from weaveipam.core.transfer.search import Searches
 from weaveipam.core.transfer.space_query import Search, SpaceQuery
 from weaveipam.core.transfer.waiting_clients import WaitingClient
 
-_MARKED_AS_ABSENT = (
-    "this daemon is marked as absent, so it receives no addresses until it reaches a majority of the "
-    "electors. Run `weaveipam check`."
-)
-
 
 class Shortage:
     """Queues requests during a search, and rejects them if no member has an address."""
@@ -109,9 +104,10 @@ class Shortage:
         if place is not None and (electors := self._names.why_waiting(place)):
             why = why_name_not_stored(waiting, electors)
         elif holder is None or holder in self._searches.reachable():
-            why = why_late(waiting, search, "" if ready else self._local.readiness.reason)
-            if ready and search is not None and self._local.me in self._local.trust.absent:
-                why = _MARKED_AS_ABSENT
+            is_absent = self._local.me in self._local.trust.absent
+            why = why_late(
+                waiting, search, "" if ready else self._local.readiness.reason, is_absent=is_absent
+            )
             if ready and query is None and not waiting.unconfirmed:
                 why = self._block_limits.why_waiting() or why
             if ready and lacks_name_pool(waiting.request, self._local.pools):

@@ -72,7 +72,7 @@ class Problem:
     kind: str
     """A stable kebab-case name."""
     summary: str
-    """What is wrong. Only this part may quote a user's text, because steps are shown as advice."""
+    """The problem itself. Only this part may quote a user's text, because steps are shown as advice."""
     subject: str = ""
     """What the finding is about, such as a pool, an address or an object. Empty if it needs no subject."""
     causes: tuple[Reference, ...] = ()

@@ -145,7 +145,7 @@ class ServiceCache:
     def take_changes(self) -> ServiceChanges | None:
         """Returns the changes since the last call, or None until all initial lists have arrived."""
         texts = [text for part in (self._servers or {}).values() for text in part["addresses"]]
-        names = self._pending if self._has_due_changes() else set()
+        names = set() if self._defer_batch() else self._pending
         services: dict[str, AnnouncedService | None] = dict.fromkeys(names)
         if not self._is_disabled and self._services != {}:
             if self._services is None or self._servers is None or not self._endpoints.is_complete:
@@ -157,18 +157,22 @@ class ServiceCache:
             now = time.monotonic()
             self._next_batch_at = min(max(self._next_batch_at, now - BURST * BATCH_S), now) + BATCH_S
             self._new.clear()
-        self._pending.difference_update(services)
+        names.clear()
         return ServiceChanges(services, sorted(set(texts)))
 
-    def _has_due_changes(self) -> bool:
-        """Returns whether there are changes to pass on. If they must wait, this schedules `changed`."""
+    def _defer_batch(self) -> bool:
+        """Returns whether the pending changes must wait for the next batch. If so, schedules `changed`."""
         wait_s = self._next_batch_at - time.monotonic()
         if wait_s <= 0 or not self._pending or not self._pending <= self._new:
-            return bool(self._pending)
+            return False
         if self._batch_timer:
             self._batch_timer.cancel()
         self._batch_timer = asyncio.get_running_loop().call_later(wait_s, self._changed)
-        return False
+        return True
+
+    def _report_pending(self) -> None:
+        if self._pending and not self._defer_batch():
+            self._changed()
 
     async def follow(self) -> None:
         """Runs the watches whenever the daemon has permission for them, until cancelled."""
@@ -270,11 +274,13 @@ class ServiceCache:
                 async with contextlib.aclosing(start(self._client, kind, namespace, fields=fields)) as stream:
                     async for changes in stream:
                         note(changes)
-                        is_news = changes.version or self.last_error or self._has_due_changes()
+                        is_news = changes.version or self.last_error
                         is_listed = True
                         self.last_error, self.is_forbidden, self._is_disabled = "", False, False
                         if is_news:
                             self._changed()
+                        else:
+                            self._report_pending()
             await asyncio.sleep(MAX_BACKOFF_S if (kind, fields) == queries[-1] else 0)
 
     def _end_interruption(self, watch: object) -> None:
@@ -306,8 +312,7 @@ class ServiceCache:
 
     def _note_endpoints(self, services: Iterable[str]) -> None:
         self._pending.update(services)
-        if self._has_due_changes():
-            self._changed()
+        self._report_pending()
 
     def _note_servers(self, changes: Changes) -> None:
         self._servers = self._servers or {}

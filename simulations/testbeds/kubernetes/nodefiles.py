@@ -36,6 +36,7 @@ authorization: {{mode: AlwaysAllow}}
 cgroupDriver: cgroupfs
 cgroupRoot: /{group}
 enforceNodeAllocatable: []
+failCgroupV1: false
 failSwapOn: false
 volumePluginDir: /var/lib/kubelet/volume-plugins
 imageGCHighThresholdPercent: 100

@@ -31,14 +31,11 @@ _FILES = {
     "/etc/passwd": "root:x:0:0::/:/bin/sh\n",
     "/etc/wgetrc": "tries = 1\n",  # like the wget of BusyBox, which the tests expect
 }
-_WEB_SERVER = {"Cmd": ["/agnhost", "netexec", "--http-port=80"]}
 _SETTINGS = {
     "agnhost": {"Entrypoint": ["/agnhost"], "Cmd": ["pause"]},
     "busybox": {"Cmd": ["sh"]},
-    "distroless-iptables": {},
-    "httpd": _WEB_SERVER,
-    "jessie-dnsutils": {"Cmd": ["sh"]},
-    "nginx": _WEB_SERVER,
+    "glibc-dns-testing": {"Cmd": ["sh"]},
+    "nginx": {"Cmd": ["/agnhost", "netexec", "--http-port=80"]},
     "pause": {"Entrypoint": ["/agnhost", "pause"]},
     "regression-issue-74839": {"Entrypoint": ["/regression-issue-74839"]},
 }

@@ -6,9 +6,11 @@ import asyncio
 import json
 import shutil
 import socket
+import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, aclosing, suppress
 from dataclasses import replace
 from datetime import datetime
 from functools import cache, partial
@@ -42,6 +44,8 @@ from support.releases import (
     check_out,
 )
 from weaveipam import AsyncClient, Client, IncompleteError
+from weaveipam.client.internal_client import InternalClient
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.records import Record, StoredName
 from weaveipam.daemon.storage.store import STORE_NAME, Store
 
@@ -122,6 +126,20 @@ class Host(AnyRelease):
 
 MakeHosts = Callable[[str], list[Host]]
 SourcesOf = Callable[[str], Path]
+REPORT_OF_0_13 = """
+import asyncio, sys
+from weaveipam.client.internal_client import InternalClient
+from weaveipam.core.protocol.findings import Problem
+
+async def report():
+    daemon = InternalClient(sys.argv[1])
+    unserved = Problem("object-unserved", "Pool p is not ready.", "WeavePool p", pools=("p",))
+    await daemon.report_unserved([unserved], 1, {"printers": "It is in use. Restart it."})
+    await daemon.report_netbox({"taken": "It is taken. Release it."}, 60)
+    await daemon.aclose()
+
+asyncio.run(report())
+"""
 
 
 @pytest.fixture(scope="module")
@@ -537,6 +555,32 @@ def test_clients_get_durable_allocations_from_the_previous_release(
         assert forks.run("--socket", str(a.socket), "allocate", "--key", *arguments).returncode == 0
 
     assert (len(a.held()), a.durable_keys()) == (6, {"python", "cli"})
+
+
+def test_findings_are_reported_across_releases(make_hosts: MakeHosts, previous: Path) -> None:
+    """The controller and the NetBox sync report to a daemon of the other release. COMPAT(0.13.0, running)."""
+    unserved = Problem("object-unserved", "Pool p is not ready.", "WeavePool p", pools=("p",))
+    reserved = Problem("reserved-address-in-use", "It is in use.", "printers", steps=("Restart it.",))
+    taken = Problem("taken", "It is taken.", steps=("Release it.",), addresses=("10.32.0.5",))
+    a, _, _ = make_hosts("a")
+
+    async def report() -> None:
+        async with aclosing(InternalClient(str(a.socket))) as daemon:
+            await daemon.report_unserved([unserved], 1, [reserved])
+            await daemon.report_netbox([taken], 60)
+
+    def findings() -> set[tuple[str, str, str]]:
+        return {(it["kind"], it["subject"], it["detail"]) for it in a.ask("GET", "/v1/check")}
+
+    expected = {(it.kind, it.subject, it.detail) for it in (unserved, reserved)}
+    expected.add(("netbox-taken", "", taken.detail))
+    run({a: previous})
+    asyncio.run(report())
+    assert findings() == expected
+
+    run({a: None})
+    subprocess.run([sys.executable, "-c", REPORT_OF_0_13, a.socket], cwd=previous, check=True)
+    assert findings() == expected
 
 
 def test_durable_allocations_survive_a_rolling_upgrade(make_hosts: MakeHosts, previous: Path) -> None:

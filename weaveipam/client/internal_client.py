@@ -15,6 +15,7 @@ from weaveipam.client.api import Call
 from weaveipam.client.async_client import AsyncClient, method_of
 from weaveipam.client.async_transport import AsyncTransport
 from weaveipam.client.endpoint import Endpoint
+from weaveipam.client.errors import InvalidRequestError
 from weaveipam.client.results import (
     AddressRange,
     Allocation,
@@ -25,7 +26,7 @@ from weaveipam.client.results import (
     allocation_of,
     silent_member_of,
 )
-from weaveipam.core.protocol.findings import Problem
+from weaveipam.core.protocol.findings import CONCERNED_MAX, Problem
 
 
 class ListFilters(TypedDict, total=False):
@@ -190,26 +191,37 @@ class InternalClient(AsyncClient):
         """
         return cast("responses.PoolChanges", await self._call("GET", "changes", "pools", after=after))
 
-    async def report_netbox(self, details: Mapping[str, str], ttl_s: int) -> None:
-        """Replaces the NetBox problems in `weaveipam check`. `details` maps each kind to a message."""
-        await self._call("PUT", "netbox", "problems", body={"problems": dict(details), "ttl": ttl_s})
+    async def report_netbox(self, problems: Sequence[Problem], ttl_s: int) -> None:
+        """Replaces the NetBox problems in `weaveipam check`. Their kinds differ, and lack `netbox-`."""
+        body: dict[str, object] = {"findings": [*map(_reported_finding, problems)], "ttl": ttl_s}
+        try:
+            await self._call("PUT", "netbox", "problems", body=body)
+        except InvalidRequestError:  # COMPAT(0.13.0, running): that release accepts only texts
+            body = {"problems": {it.kind: it.detail for it in problems}, "ttl": ttl_s}
+            await self._call("PUT", "netbox", "problems", body=body)
 
     async def report_unserved(
-        self, problems: Sequence[Problem], objects: int, reservations: Mapping[str, str] | None = None
+        self, problems: Sequence[Problem], objects: int, reservations: Sequence[Problem] = ()
     ) -> None:
         """
         Replaces the controller's findings in `weaveipam check`.
 
         `problems` describes the Kubernetes objects that the controller cannot serve, and `objects` is the
-        number of those objects. `reservations` has the text of each finding `reserved-address-in-use`, by
-        WeaveReservation.
+        number of those objects. `reservations` has the findings `reserved-address-in-use`.
         """
-        subjects = [it.subject for it in problems if it.subject]
-        body = {"problems": [it.detail for it in problems], "objects": objects, "subjects": subjects}
-        if reservations:
-            body |= {"reservations": [*reservations], "reservation_problems": [*reservations.values()]}
-        concerned = [{"pools": [*it.pools], "services": [*it.services]} for it in problems]
-        await self._call("PUT", "controller", "problems", body=body | {"concerned": concerned})
+        findings = [*map(_reported_finding, (*problems, *reservations))]
+        try:
+            await self._call("PUT", "controller", "problems", body={"findings": findings, "objects": objects})
+        except InvalidRequestError:  # COMPAT(0.13.0, running): that release accepts only texts
+            body = {
+                "objects": objects,
+                "problems": [it.detail for it in problems],
+                "subjects": [it.subject for it in problems if it.subject],
+                "concerned": [{"pools": [*it.pools], "services": [*it.services]} for it in problems],
+                "reservations": [it.subject for it in reservations],
+                "reservation_problems": [it.detail for it in reservations],
+            }
+            await self._call("PUT", "controller", "problems", body=body)
 
     # Any request
 
@@ -232,3 +244,16 @@ class InternalClient(AsyncClient):
         Every request goes through this method, except the streamed request of `allocations`.
         """
         return await self._transport.ask(method, target, body, waits_s)
+
+
+def _reported_finding(problem: Problem) -> dict[str, object]:
+    """Returns a finding as the routes for reports accept it."""
+    return {
+        "kind": problem.kind,
+        "summary": problem.summary,
+        "subject": problem.subject or None,
+        "steps": [*problem.steps],
+        "pools": [*problem.pools[:CONCERNED_MAX]],
+        "services": [*problem.services[:CONCERNED_MAX]],
+        "addresses": [*problem.addresses[:CONCERNED_MAX]],
+    }

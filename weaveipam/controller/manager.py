@@ -30,6 +30,7 @@ from weaveipam.controller.address_set import AddressSet
 from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.log import Log
 from weaveipam.controller.pool_cache import PoolCache
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.errors import WeaveipamError
 from weaveipam.kube.cached_reader import CachedReader
 from weaveipam.kube.client import Client, Object
@@ -95,8 +96,8 @@ class Manager:
     """Asks the API server whether this process has been the only leader since the manager started."""
     has_reservations: bool = field(init=False, default=False)
     """Whether WeaveReservations apply. They need the controller of WeavePools, which also lifts them."""
-    reservation_problems: dict[str, str] = field(init=False, default_factory=dict)
-    """The text of each finding `reserved-address-in-use`, by the name of its WeaveReservation."""
+    reservation_problems: dict[str, Problem] = field(init=False, default_factory=dict)
+    """Each finding `reserved-address-in-use`, by the name of its WeaveReservation."""
     cached: CachedReader = field(init=False)
     """Replaces `client` for periodic reads, so that an idle controller sends no requests."""
     pools: PoolCache = field(init=False)

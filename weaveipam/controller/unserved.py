@@ -55,7 +55,8 @@ class UnservedReporter:
             (item.kind, item.name): self._since.get((item.kind, item.name), now) for item in unserved
         }
         lasting = [item for item in unserved if now - self._since[item.kind, item.name] >= UNSERVED_S]
-        reservations = dict(sorted(self._manager.reservation_problems.items())[:FINDINGS_MAX])
+        by_name = self._manager.reservation_problems
+        reservations = [by_name[name] for name in sorted(by_name)[:FINDINGS_MAX]]
         if not (lasting or reservations or self._has_reported or (self._may_be_stale and not unserved)):
             return
         count = len({(item.kind, item.name) for item in lasting})

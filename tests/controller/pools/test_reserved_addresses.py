@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -172,7 +173,7 @@ async def test_check_warns_of_users_that_did_not_ask_for_a_reserved_address(
         assert cluster.leader
         reporter = UnservedReporter(cluster.leader.manager)
 
-        async def findings_after(seconds: float) -> list[dict[str, str]]:
+        async def findings_after(seconds: float) -> list[dict[str, Any]]:
             await cluster.advance(seconds)
             await reporter.run()
             return list(daemon.ask("GET", "/v1/check"))
@@ -197,6 +198,7 @@ async def test_check_warns_of_users_that_did_not_ask_for_a_reserved_address(
         users = "10.32.0.8 by pod team/any on n1, 192.0.2.10 by service/team/any/192.0.2.10 on n1"
         assert finding["summary"].endswith(f"printers were assigned before they were reserved: {users}.")
         assert ["Restart", "If"] == [step.split()[0] for step in finding["steps"]]
+        assert (["lb", "pods"], ["10.32.0.8", "192.0.2.10"]) == (finding["pools"], finding["addresses"])
 
         daemon.ask("DELETE", "/v1/allocations/any")
         await cluster.change(SERVICES, "any", metadata={"annotations": {"weaveipam.io/re-evaluate": "true"}})

@@ -779,6 +779,17 @@ async def test_check_reports_what_diff_knows(
     assert await kinds(sync) == ["no-pool", "taken", "unknown-block", "unprotected"]
     assert (list(found), checked(b, "--all")) == ([f"netbox-{kind}" for kind in await kinds(sync)], found)
     assert re.search("10.68.9.7 is taken.*printer.*weaveipam netbox diff", found["netbox-taken"])
+    problems = b.ask("GET", "/v1/cluster/check")["problems"]
+    assert {it["kind"]: (it["pools"], it["addresses"], len(it["steps"])) for it in problems} == {
+        "netbox-no-pool": (["typo"], [], 1),
+        "netbox-taken": ([], ["10.68.9.7"], 1),
+        "netbox-unknown-block": (["checked"], [], 1),
+        "netbox-unprotected": (["checked"], [], 1),
+    }
+    for name in ("10.68.9.7", "checked?kind=pool"):
+        assert "netbox-taken" in [
+            it["kind"] for it in b.ask("GET", f"/v1/cluster/describe/{name}")["findings"]
+        ]
 
     await build(mirror="pods").once()
     assert checked(a) == {}

@@ -183,7 +183,7 @@ class Reservations:
             if reservation and key in self._overlaps
             else []
         )
-        problem = ""
+        problem = None
         if reservation and allocations:
             inspector = self._users.setdefault(key, ReservedUsers(manager.client, name))
             problem = await inspector.inspect(allocations, reservation.addresses)

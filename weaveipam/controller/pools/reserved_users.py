@@ -8,13 +8,13 @@ is for. Clients of the daemons' API are left out, because nothing records whethe
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from weaveipam.client.results import Allocation
 from weaveipam.controller.address_set import AddressSet, address_set
 from weaveipam.controller.pool_cache import user_of
 from weaveipam.controller.services.service import Service, parse_ips
-from weaveipam.core.protocol.findings import FINDINGS_MAX, RESERVED_ADDRESS_STEPS, one_line
+from weaveipam.core.protocol.findings import FINDINGS_MAX, RESERVED_ADDRESS_IN_USE, Problem, one_line
 from weaveipam.core.protocol.values import MANAGED_BY_LABEL
 from weaveipam.kube.client import PODS, Client, ForbiddenError, Object
 from weaveipam.kube.service_status import SERVICES
@@ -22,6 +22,13 @@ from weaveipam.kube.service_status import SERVICES
 _ADDRESS = re.compile(r"[0-9a-fA-F:.]+")
 _NAME = re.compile(r"[a-z0-9][a-z0-9.-]*")
 _USERS_CHARACTERS_MAX = 450
+_STEPS = (
+    (
+        "Restart these pods, annotate these Services with weaveipam.io/re-evaluate=true, or replace these "
+        "machines, which changes their addresses."
+    ),
+    "If they may keep them, narrow or delete the reservation.",
+)
 
 
 class ReservedUsers:
@@ -33,19 +40,19 @@ class ReservedUsers:
         self._rightful: set[tuple[str, str]] = set()
         """The key and description of each allocation that needs no further inspection."""
 
-    async def inspect(self, allocations: Iterable[Allocation], reserved: AddressSet) -> str:
-        """Returns the finding about the allocations that have `reserved` addresses, or an empty string."""
+    async def inspect(self, allocations: Iterable[Allocation], reserved: AddressSet) -> Problem | None:
+        """Returns the finding about the allocations that have `reserved` addresses, if there is one."""
         by_identity = {(allocation.key, user_of(allocation)): allocation for allocation in allocations}
         self._rightful &= by_identity.keys()
-        users: list[str] = []
+        users: list[Allocation] = []
         for identity, allocation in by_identity.items():
             if len(users) == FINDINGS_MAX:
                 break
             if identity not in self._rightful and await self._is_unrequested(allocation, reserved):
-                users.append(user_of(allocation))
+                users.append(allocation)
             else:
                 self._rightful.add(identity)
-        return self._describe(users) if users else ""
+        return self._describe(users, reserved) if users else None
 
     async def _is_unrequested(self, allocation: Allocation, reserved: AddressSet) -> bool:
         labels = allocation.labels
@@ -67,10 +74,16 @@ class ReservedUsers:
         requested = address_set(ip.address for ip in parse_ips(texts))
         return bool((address_set(str(it.block) for it in allocation.addresses) & reserved) - requested)
 
-    def _describe(self, users: Iterable[str]) -> str:
-        return (
-            f"Addresses of WeaveReservation {self._name} were assigned before they were reserved: "
-            f"{one_line(', '.join(users), _USERS_CHARACTERS_MAX)}. {' '.join(RESERVED_ADDRESS_STEPS)}"
+    def _describe(self, users: Sequence[Allocation], reserved: AddressSet) -> Problem:
+        names = one_line(", ".join(map(user_of, users)), _USERS_CHARACTERS_MAX)
+        taken = [it for user in users for it in user.addresses if address_set([str(it.block)]) & reserved]
+        return Problem(
+            RESERVED_ADDRESS_IN_USE,
+            f"Addresses of WeaveReservation {self._name} were assigned before they were reserved: {names}.",
+            self._name,
+            steps=_STEPS,
+            pools=tuple(sorted({it.pool for it in taken})),
+            addresses=tuple(str(it.address) for it in taken),
         )
 
 

@@ -32,15 +32,6 @@ The cluster scan sees only the text of the kubelet's events, and reports such a 
 """
 OBJECT_UNSERVED = "object-unserved"
 RESERVED_ADDRESS_IN_USE = "reserved-address-in-use"
-RESERVED_ADDRESS_STEPS = (
-    (
-        "Restart these pods, annotate these Services with weaveipam.io/re-evaluate=true, or replace these "
-        "machines, which changes their addresses."
-    ),
-    "If they may keep them, narrow or delete the reservation.",
-)
-NETBOX_STEPS = ("`weaveipam netbox diff` lists all differences.",)
-"""The controller and NetBox's process report a finding as one text, in which the daemon finds these steps."""
 BGP_STATUS_UNKNOWN = "bgp-status-unknown"
 SERVICE_UNANNOUNCED = "service-unannounced"
 POLICY_RULES_MISSING = "policy-rules-missing"

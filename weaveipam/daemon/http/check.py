@@ -9,13 +9,7 @@ from aiohttp import web
 
 from weaveipam.client.cluster_problems import problem_document
 from weaveipam.config.file_formats import parse_body
-from weaveipam.core.protocol.findings import (
-    NETBOX_STEPS,
-    OBJECT_UNSERVED,
-    RESERVED_ADDRESS_IN_USE,
-    RESERVED_ADDRESS_STEPS,
-    Problem,
-)
+from weaveipam.core.protocol.findings import OBJECT_UNSERVED, RESERVED_ADDRESS_IN_USE, Problem
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.daemon.http import schema
 from weaveipam.daemon.http.fields import Fields
@@ -43,26 +37,29 @@ def report_routes() -> list[web.RouteDef]:
 
 async def _report_netbox(request: web.Request, _query: Fields) -> web.Response:
     fields = schema.NETBOX_REPORT.fields(parse_body(await request.read()))
-    details, report = dict(fields["problems"]), request.app[FINDINGS].netbox
-    problems = (Problem(f"netbox-{kind}", details[kind]) for kind in sorted(details))
-    report.replace((_with_steps(problem, NETBOX_STEPS) for problem in problems), fields["ttl"])
+    problems = [*map(_parse_finding, fields["findings"])]
+    problems += [Problem(kind, detail) for kind, detail in fields["problems"]]  # COMPAT(0.13.0, running)
+    report = request.app[FINDINGS].netbox
+    report.replace((replace(it, kind=f"netbox-{it.kind}") for it in problems), fields["ttl"])
     return as_json([*map(problem_document, report.problems())])
 
 
 async def _report_unserved(request: web.Request, _query: Fields) -> web.Response:
     fields = schema.CONTROLLER_REPORT.fields(parse_body(await request.read()))
+    problems = [*map(_parse_finding, fields["findings"]), *_parse_controller_texts(fields)]
+    request.app[FINDINGS].controller.replace(problems, CONTROLLER_TTL_S, fields["objects"])
+    return as_json([*map(problem_document, problems)])
+
+
+def _parse_finding(fields: Fields) -> Problem:
+    return Problem(**{name: fields[name] for name in fields.form})
+
+
+def _parse_controller_texts(fields: Fields) -> list[Problem]:
+    """COMPAT(0.13.0, running): returns the findings of that release's controller, which have no steps."""
     subjects = chain(fields["subjects"], repeat(""))
     problems = [Problem(OBJECT_UNSERVED, detail, next(subjects)) for detail in fields["problems"]]
     for index, concerned in enumerate(fields["concerned"][: len(problems)]):
         problems[index] = replace(problems[index], pools=concerned["pools"], services=concerned["services"])
     reservations = zip(fields["reservations"], fields["reservation_problems"], strict=False)
-    for name, detail in reservations:
-        problems.append(_with_steps(Problem(RESERVED_ADDRESS_IN_USE, detail, name), RESERVED_ADDRESS_STEPS))
-    request.app[FINDINGS].controller.replace(problems, CONTROLLER_TTL_S, fields["objects"])
-    return as_json([*map(problem_document, problems)])
-
-
-def _with_steps(problem: Problem, steps: tuple[str, ...]) -> Problem:
-    """Moves the `steps` out of a finding's summary, if it ends with them."""
-    summary = problem.summary.removesuffix(" ".join(("", *steps)))
-    return problem if summary == problem.summary else replace(problem, summary=summary, steps=steps)
+    return problems + [Problem(RESERVED_ADDRESS_IN_USE, detail, name) for name, detail in reservations]

@@ -248,11 +248,26 @@ NEW_TOKEN = Body(
         ),
     },
 )
+_REPORTED_FINDING = Body(
+    "ReportedFinding",
+    {
+        "kind": line("The kind of finding. In a report about NetBox, it lacks `netbox-`.").required(),
+        "summary": line("What is wrong.", DETAIL_CHARACTERS_MAX).required(),
+        "subject": line("The object that the finding is about.", DETAIL_CHARACTERS_MAX),
+        "steps": names("Explanations and remedies.", DETAIL_CHARACTERS_MAX, FINDINGS_MAX),
+        "pools": names("The pools that the finding concerns.", DETAIL_CHARACTERS_MAX, CONCERNED_MAX),
+        "services": names("Its Services, as `NAMESPACE/NAME`.", DETAIL_CHARACTERS_MAX, CONCERNED_MAX),
+        "addresses": names("Its addresses.", DETAIL_CHARACTERS_MAX, CONCERNED_MAX),
+    },
+)
+_REPORTED_FINDINGS = nested_list("The findings.", _REPORTED_FINDING, count_max=32)
 NETBOX_REPORT = Body(
     "NetBoxReport",
     {
-        "problems": labels("A description for each kind of problem.", characters_max=1000).required(),
+        "findings": _REPORTED_FINDINGS,
         "ttl": number("Seconds until the report expires.", 1, 3600).required(),
+        # COMPAT(0.13.0, running): that release sends this field instead of `findings`.
+        "problems": labels("A description for each kind of problem.", characters_max=1000),
     },
 )
 _CONCERNED = Body(
@@ -265,10 +280,12 @@ _CONCERNED = Body(
 CONTROLLER_REPORT = Body(
     "ControllerReport",
     {
-        "problems": names("The text of each finding.", DETAIL_CHARACTERS_MAX, FINDINGS_MAX + 1).required(),
+        "findings": _REPORTED_FINDINGS,
+        "objects": number("The number of objects that the controller cannot serve.", 0, 2**31 - 1).required(),
+        # COMPAT(0.13.0, running): that release sends the remaining fields instead of `findings`.
+        "problems": names("The text of each finding.", DETAIL_CHARACTERS_MAX, FINDINGS_MAX + 1),
         "subjects": names("The object that each finding is about.", DETAIL_CHARACTERS_MAX, FINDINGS_MAX),
         "concerned": nested_list("What each finding concerns.", _CONCERNED, FINDINGS_MAX + 1),
-        "objects": number("The number of objects that the controller cannot serve.", 0, 2**31 - 1).required(),
         "reservations": names(
             "WeaveReservations with addresses in use.", DETAIL_CHARACTERS_MAX, FINDINGS_MAX
         ),

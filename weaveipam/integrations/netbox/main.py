@@ -28,7 +28,7 @@ from weaveipam.integrations.netbox.client import NetBox
 from weaveipam.integrations.netbox.entries import Discrepancy
 from weaveipam.integrations.netbox.guard import Guard
 from weaveipam.integrations.netbox.mirror import Mirror
-from weaveipam.integrations.netbox.problems import FAILED, publish, summarise_blocked
+from weaveipam.integrations.netbox.problems import FAILED, addresses_of, publish, summarise_blocked
 from weaveipam.integrations.netbox.source import BlockSupplier, read_pools
 from weaveipam.system.log import PlainLog
 from weaveipam.system.tasks import start_essential, stop_with, supervising
@@ -74,14 +74,18 @@ class Synchronizer:
         """The ranges that have been added to pools."""
         self.reserved: list[str] = []
         """The addresses of other NetBox clients that were reserved in pools during the last round."""
-        self.advice: list[str] = []
+        self._notes: list[Problem] = []
         """
-        Warnings about pool addresses that NetBox still offers to other clients, each with a remedy.
+        The findings about unprotected addresses and unknown blocks.
 
         They do not count as problems of a round, because the sources and the mirror work regardless.
         """
-        self._unknown_blocks: list[Discrepancy] = []
         self._problems: dict[str, list[Problem]] = {"source": [], "mirror": [], "guard": []}
+
+    @property
+    def advice(self) -> list[str]:
+        """Warnings about pool addresses that NetBox still offers to other clients, each with a remedy."""
+        return sorted({note.summary for note in self._notes if note.kind == "unprotected"})
 
     @property
     def problems(self) -> dict[str, list[str]]:
@@ -128,7 +132,7 @@ class Synchronizer:
             await self.mirror.read_cluster()
             await self.mirror.read_netbox()
             discrepancies += await self.mirror.differences()
-            discrepancies += [Discrepancy("no-pool", "", "", problem) for problem in self._unknown_pools()]
+            discrepancies += [Discrepancy(it.kind, "", "", it.summary) for it in self._unknown_pools()]
         # The first three fields (kind, address and VRF) identify a discrepancy.
         seen_keys = {difference[:3] for difference in discrepancies}
         for guard in self._guards:
@@ -149,11 +153,7 @@ class Synchronizer:
     async def _publish(self, ttl_s: int) -> None:
         """Sends the current problems to the daemon. The mirror's backlog is normal, so it is not included."""
         problems = [problem for part_problems in self._problems.values() for problem in part_problems]
-        problems += (Problem("unprotected", why) for why in self.advice)
-        problems += (
-            Problem(block.kind, f"{block.address}: {block.detail}") for block in self._unknown_blocks
-        )
-        await publish(self._daemon, problems, ttl_s)
+        await publish(self._daemon, [*problems, *self._notes], ttl_s)
 
     async def _repeat(self, part: str, work: Callable[[], Awaitable[list[Problem]]]) -> None:
         """Runs one part's rounds forever, with exponential backoff after failures."""
@@ -217,13 +217,13 @@ class Synchronizer:
             except FAILURES as error:
                 problems.append(Problem(FAILED, str(error)))
                 pools = await read_pools(self._daemon)  # the pool may have changed despite the error
-        return [*dict.fromkeys(problems), *(Problem("low", why) for why in full.values())]
+        problems += (Problem("low", why, pools=(pool,)) for (pool, _), why in full.items())
+        return [*dict.fromkeys(problems)]
 
     async def _run_guards(self) -> list[Problem]:
         """Surveys each source's blocks, reserves other clients' addresses, and repairs the protection."""
         problems: list[Problem] = []
-        advice: list[str] = []
-        unknown_blocks: list[Discrepancy] = []
+        notes: list[Problem] = []
         self.reserved, self._listing_s["guard"] = [], 0.0
         pools = {pool["name"]: pool for pool in await self._daemon.pool_documents()}
         for guard in (guard for guard in self._guards if guard.source.pool in pools):
@@ -232,8 +232,9 @@ class Synchronizer:
             if conflicts := await guard.find_conflicts(survey):
                 first = f"{conflicts[0].address} is taken: {conflicts[0].detail}"
                 why = f"{len(conflicts)} of the addresses of pool {name} may be in use twice. {first}"
-                problems.append(Problem("taken", why))
-            unknown_blocks += guard.unknown_blocks(survey)
+                problems.append(Problem("taken", why, pools=(name,), addresses=addresses_of(conflicts)))
+            unknown = guard.unknown_blocks(survey)
+            notes += [Problem(it.kind, f"{it.address}: {it.detail}", pools=(name,)) for it in unknown]
             self._listing_s["guard"] += time.monotonic() - started
             try:
                 if survey.unreserved:
@@ -243,14 +244,14 @@ class Synchronizer:
                             self._log(Report.info("netbox-reserved", pool=name, range=text))
             except DaemonError as error:
                 why = f"pool {name} cannot reserve addresses that NetBox has for others: {error}"
-                problems.append(Problem("unreserved", why))
+                problems.append(Problem("unreserved", why, pools=(name,)))
             try:
-                advice += await guard.protect(survey)
+                notes += [Problem("unprotected", why, pools=(name,)) for why in await guard.protect(survey)]
             except ManagerError as error:
                 problems.append(Problem(FAILED, str(error)))
-        for why in sorted(set(advice) - set(self.advice)):
+        logged, self._notes = set(self.advice), notes
+        for why in sorted(set(self.advice) - logged):
             self._log(Report.warning("netbox-unprotected", why=why))
-        self.advice, self._unknown_blocks = sorted(set(advice)), unknown_blocks
         return problems
 
     def _assigned(self) -> list[Discrepancy]:
@@ -268,10 +269,11 @@ class Synchronizer:
         if mirror.written != before:
             counts = {name: count - before[name] for name, count in mirror.written.items()}
             self._log(Report.info("netbox-written", **counts))
-        problems = [Problem("no-pool", why) for why in self._unknown_pools()]
+        problems = self._unknown_pools()
         if mirror.hold_reason and mirror.backlog():
             problems.append(Problem("held", f"no record is deleted, because {mirror.hold_reason}"))
         return [*problems, *summarise_blocked(mirror.blocked())]
 
-    def _unknown_pools(self) -> list[str]:
-        return [f"there is no pool {name} to mirror" for name in self.mirror.unknown_pools]
+    def _unknown_pools(self) -> list[Problem]:
+        names = self.mirror.unknown_pools
+        return [Problem("no-pool", f"there is no pool {name} to mirror", pools=(name,)) for name in names]

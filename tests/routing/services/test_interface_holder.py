@@ -417,7 +417,9 @@ def test_only_a_lasting_outage_is_reported(node: Node, reason: str) -> None:
     node.reconcile(lost, now=SETTLING_S)
 
     assert "address-not-announced" in node.log.getvalue()
-    assert f"{V4} of {lost.services} is not announced" in node.log.getvalue()
+    (line,) = (line for line in node.log.getvalue().splitlines() if "address-not-announced" in line)
+    assert f"not announced for {lost.services}" in line
+    assert line.count(str(V4)) == 1
 
 
 def test_addresses_without_a_place(host: str, node: Node) -> None:

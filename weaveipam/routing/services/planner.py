@@ -258,7 +258,7 @@ class Planner:
     def _warnings(self, choices: Mapping[Address, Choice], now: float) -> Iterator[Problem]:
         """Reports addresses that this node cannot hold, and unannounced addresses that have endpoints."""
         unannounced = {
-            address: f"{address} of {listed(it.services.split())} is not announced: {it.why}"
+            address: f"not announced for {listed(it.services.split())}: {it.why}"
             for address, it in choices.items()
             if it.reason not in {"", "NoEndpoints", "NoFitNode"}
         }

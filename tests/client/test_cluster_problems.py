@@ -133,6 +133,21 @@ def test_pools_that_may_be_full(size: int, managed: list[str]) -> None:
     assert "bring them back" not in problem.detail
 
 
+@pytest.mark.parametrize(
+    ("used", "usage"),
+    [
+        (8, "8 in use"),
+        (3, "at least 3 in use, and 5 belong to unreachable members"),
+        (0, "8 belong to unreachable members"),
+    ],
+)
+def test_a_full_pool_does_not_look_unused_once_its_owner_is_down(used: int, usage: str) -> None:
+    """The addresses of an unreachable member may all be in use."""
+    (problem,) = combine(checked(), "a", [full_pool(8) | {"used": used, "unreachable": 8 - used}])
+
+    assert problem.summary == f"Pool p has no free IPv4 address: {usage}."
+
+
 def refused(count: int, *causes: Reference) -> Problem:
     """The finding of one node that rejects requests."""
     return Problem("requests-refused", f"{count} so far.", "pool p (exhausted)", causes)

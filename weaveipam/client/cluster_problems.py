@@ -287,10 +287,8 @@ def _full_pools(
         services = tuple(service for other in waiting for service in other.services)
         if (name in managed or pool["size"] == 1) and not (services or pool["unreachable"]):
             continue
-        cause = f"Pool {name} has no free IPv{pool['family']} address: {pool['used']} in use"
+        cause = f"Pool {name} has no free IPv{pool['family']} address: {_describe_usage(pool)}"
         steps: tuple[str, ...] = (remedies.get(name, "Add a range to the pool's definition."),)
-        if pool["unreachable"]:
-            cause += f", and {pool['unreachable']} belong to unreachable members"
         # The controller knows all addresses of Services, so it reports exhaustion only if none is free.
         if pool["unreachable"] and not services:
             steps = ("If they have free addresses, bring them back.", "Otherwise, grow the pool.", *steps)
@@ -300,3 +298,11 @@ def _full_pools(
         yield ClusterProblem(
             POOL_FULL, f"{cause}.", name, steps=steps, pools=(name,), services=services, nodes=nodes
         )
+
+
+def _describe_usage(pool: responses.ClusterPool) -> str:
+    """Says where a full pool's addresses are. Only an address's owner knows whether it is in use."""
+    if not pool["unreachable"]:
+        return f"{pool['used']} in use"
+    unreachable = f"{pool['unreachable']} belong to unreachable members"
+    return f"at least {pool['used']} in use, and {unreachable}" if pool["used"] else unreachable

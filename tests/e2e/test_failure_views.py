@@ -378,6 +378,10 @@ async def test_a_deleted_node_and_its_successor_are_described(world: World) -> N
 
     await describe_until(world, "node node-3", partial(has_all, ("Daemon: removed", "Node state: NotReady")))
 
+    assert "no node is named node-4" in await world.run("describe", "node", "node-4")
+    await world.rig.admin.create(NODES, {"metadata": {"name": "node-4"}})
+    await describe_until(world, "node node-4", partial(has_all, ("not a member", "kubelet does not report")))
+
 
 async def test_a_developer_sees_the_announcer_in_the_service(world: World) -> None:
     """The condition and the metric follow a move, and the condition says why the address has moved."""

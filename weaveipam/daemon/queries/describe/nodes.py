@@ -65,6 +65,12 @@ async def describe_removed_node(report: Report, name: str) -> None:
     report.findings += findings_of_node(name, (await report.check_cluster(only_pools=())).problems)
 
 
+async def has_node(report: Report, name: str) -> bool:
+    """Returns whether Kubernetes is known to have a Node with this name."""
+    node = await report.read_kubernetes(lambda reader: reader.read_node(name))
+    return node is not None and node.host is not Host.NO_NODE
+
+
 async def add_node_state(report: Report, name: str, *, is_down: bool = False) -> None:
     """Adds the state of the Node, on Kubernetes. `is_down` is true for a member that is unreachable."""
     node = await report.read_kubernetes(lambda reader: reader.read_node(name))

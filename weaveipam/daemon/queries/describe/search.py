@@ -28,6 +28,7 @@ from weaveipam.daemon.queries.describe.nodes import (
     describe_node,
     describe_removed_node,
     findings_of_node,
+    has_node,
 )
 from weaveipam.daemon.queries.describe.pools import describe_pool
 from weaveipam.daemon.queries.describe.report import Report
@@ -101,7 +102,8 @@ async def _describe_from_findings(report: Report, name: str, kinds: Collection[s
         report.say("State", "not created, so it serves no client")
         report.findings += found
         return User("pool", name)
-    if "node" in kinds and (found := findings_of_node(name, problems)):
+    found = findings_of_node(name, problems) if "node" in kinds else []
+    if found or ([*kinds] == ["node"] and await has_node(report, name)):
         report.say("Daemon", "not a member of the cluster")
         await add_node_state(report, name)
         report.findings += found

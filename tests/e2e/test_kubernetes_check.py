@@ -7,6 +7,7 @@ import json
 import re
 import shlex
 import subprocess
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AsyncExitStack, contextmanager
 from dataclasses import replace
@@ -15,6 +16,7 @@ from pathlib import Path
 
 import pytest
 
+from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.pod_cluster import PodCluster
 from simulations.testbeds.hosts.pod_daemon import PodDaemon
@@ -73,6 +75,23 @@ class Stage(PodCluster):
         ran = wait_until(lambda: forks.run(*check), f"check finds {kinds} with {words!r}", accept=matches)
         assert (4 if kinds else 0) == ran.returncode
         return {problem["kind"]: problem["detail"] for problem in json.loads(ran.stdout)}
+
+
+@pytest.mark.slow
+@pytest.mark.root
+def test_the_web_ui_gets_no_old_findings(own_api_server: ApiServer, tmp_path: Path) -> None:
+    """A page that is opened when a scan is due gets the result of that scan, not of the previous one."""
+    with Stage(tmp_path, own_api_server.kubeconfig, 1, POOLS) as stage:
+        daemon = stage.daemons["node-1"]
+        stage.administer(partial(set_node, name="node-1"))
+        daemon.start()
+        stage.expect()
+        stage.run("kubectl -n kube-system delete secret weaveipam-gossip")
+        time.sleep(1)  # the interval between scans with the preset `test`
+
+        problems = daemon.ask("GET", "/v1/cluster/check?cached=true")["problems"]
+
+        assert [problem["kind"] for problem in problems] == ["key-missing"]
 
 
 def first_command(detail: str) -> str:

@@ -60,6 +60,8 @@ RECENT_S = 60.0
 """Seconds for which the web UI may be served a cached result."""
 WAIT_S = 5.0
 """Seconds for which the web UI waits for a scan if the cached result is too old."""
+BRIEF_WAIT_S = 2.0
+"""Seconds for which the web UI waits for a scan that is due, before it is served the cached result."""
 RESTARTING_TIMEOUT_S = 2.0
 """The timeout for finding the members that are restarting, in seconds."""
 POOLS_TIMEOUT_S = 0.5
@@ -111,10 +113,12 @@ class Checker(ClusterChecks):
         """Scans the cluster and returns the findings. With `cached`, a recent result is sufficient."""
         if not cached:
             return await self._scan()
-        if time.monotonic() >= self._scanned_at + self._web_ui_s and self._is_idle("page"):
+        age_s = time.monotonic() - self._scanned_at
+        if age_s < self._web_ui_s:
+            return self._findings
+        if self._is_idle("page"):
             self._tasks["page"] = start_job("scan for the web UI", self._refresh())
-        if time.monotonic() >= self._scanned_at + RECENT_S:
-            await asyncio.wait([self._tasks["page"]], timeout=WAIT_S)
+        await asyncio.wait([self._tasks["page"]], timeout=BRIEF_WAIT_S if age_s < RECENT_S else WAIT_S)
         if time.monotonic() >= self._scanned_at + RECENT_S and not self._is_idle("page"):
             return [api_failure_finding(f"The API server did not respond within {WAIT_S:g} s.")]
         return self._findings

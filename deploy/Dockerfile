@@ -7,8 +7,8 @@
 # Any Debian 13 image works, including a copy in your own registry.
 ARG BASE=debian:trixie-slim
 
-# Debian's packages come from its archive as it was at this time, so that a commit always yields the same
-# files. To use the mirror of the base image and its current packages instead, pass --build-arg SNAPSHOT=
+# Debian's packages come from its archive as it was at this time, so that a commit and a base image always
+# yield the same files. To use the base image's mirror and its current packages, pass --build-arg SNAPSHOT=
 FROM $BASE AS base
 ARG SNAPSHOT=20261030T120000Z
 RUN if [ -n "$SNAPSHOT" ]; then \

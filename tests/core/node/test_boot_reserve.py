@@ -118,6 +118,21 @@ def test_a_late_joiner_starts_110_containers_after_a_boot() -> None:
     assert len(pods(it, "d", 110)) == len(before) == 110
 
 
+def test_a_reserve_that_grows_late_has_no_gaps() -> None:
+    """When the even share grows, the reserve includes the running containers, so no peer splits its range."""
+    it = formed("abcdef")
+    pods(it, "a", 40, "old")
+    release(it, "a", (pod(f"olda{number}") for number in range(20)))
+    running = pods(it, "a", 20)
+    assert not running <= stored(it, "a")
+
+    remove(it, "f", "a")
+
+    reserve = stored(it, "a")
+    assert running <= reserve
+    assert len(reserve) == 128
+
+
 KINDS = {
     "small": pool("pods", "10.0.0.0/26"),
     "large": PODS,

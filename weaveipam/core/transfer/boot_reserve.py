@@ -9,9 +9,9 @@ reserve costs no routes.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
-from ring.address import Range, blocks, meeting, subtract, union
+from ring.address import Range, meeting, subtract, union
 from weaveipam.core.protocol.keys import DOCKER
 from weaveipam.core.protocol.records import LastResortRange
 from weaveipam.core.state.home_ranges import HomeRanges
@@ -74,19 +74,23 @@ class BootReserve:
         if not (last_resort.reserve or self._headroom.is_default(pool_slice)):
             return
         unused = (*pool_space.space.free_ranges(), *pool_space.space.cooling_ranges())
-        eligible = subtract(unused, last_resort.both)
+        containers = self._containers(pool_slice)
+        eligible = subtract((*unused, *containers), last_resort.both)  # containers would leave gaps
         if pool_space.reserve_given_up and sum(addresses.size for addresses in eligible) < 2 * missing:
             return  # other clients would only take the addresses back
         pool_space.reserve_given_up = 0
-        for block, from_top in self._in_order(
-            pool_slice, eligible, is_unused=not self._containers(pool_slice)
-        ):
-            size = min(block.size, missing)
-            start = block.stop - size if from_top else block.start
-            local.last_resort.add(LastResortRange(pool_slice.ring, Range(start, start + size)))
-            missing -= size
+        for span in self._spans(pool_slice):
+            # Stop only between spans, because peers would take the rest of a span, and so split its CIDR.
             if missing <= tolerated:
                 return
+            run = local.rings[pool_slice.ring].at(span.start)
+            # In its share of a new pool, a daemon leaves the lowest addresses to whichever clients come.
+            from_top = not containers and run is not None and run.token.epoch == 0
+            for part in sorted(meeting(eligible, span), reverse=from_top):
+                if size := min(part.size, missing):
+                    start = part.stop - size if from_top else part.start
+                    local.last_resort.add(LastResortRange(pool_slice.ring, Range(start, start + size)))
+                    missing -= size
 
     def _shortfall(self, pool_slice: PoolSlice) -> tuple[int, int]:
         """Returns how many addresses the reserve of a slice lacks, and how many it may lack."""
@@ -103,18 +107,6 @@ class BootReserve:
     def _spans(self, pool_slice: PoolSlice) -> Sequence[Range]:
         """Returns the ranges from which this node's containers get addresses, in the order of their use."""
         return self._home_ranges.of(pool_slice) or self._local.pools.spaces[pool_slice].preferred()
-
-    def _in_order(
-        self, pool_slice: PoolSlice, eligible: Sequence[Range], *, is_unused: bool
-    ) -> Iterator[tuple[Range, bool]]:
-        """Yields the eligible CIDR blocks, the best first, each with whether to take it from the top."""
-        ring = self._local.rings[pool_slice.ring]
-        for span in self._spans(pool_slice):
-            parts = [block for addresses in meeting(eligible, span) for block in blocks(addresses)]
-            # In its share of a new pool, a daemon leaves the lowest addresses to whichever clients come.
-            run = ring.at(span.start)
-            from_top = is_unused and run is not None and run.token.epoch == 0
-            yield from ((block, from_top) for block in sorted(parts, reverse=from_top))
 
     def _containers(self, pool_slice: PoolSlice) -> tuple[Range, ...]:
         """Returns the addresses that this daemon owns in a slice, and that host-bound clients use."""

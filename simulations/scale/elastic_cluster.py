@@ -17,7 +17,7 @@ from ring.address import Range
 from simulations.simulator.run import pools_of
 from simulations.simulator.world.machine import Machine, RequestResult
 from simulations.simulator.world.trace import NullTrace
-from simulations.simulator.world.views import count_cidrs, is_ready, ranges_by_owner
+from simulations.simulator.world.views import alive_members_of, count_cidrs, is_ready, ranges_by_owner
 from simulations.simulator.world.world import Layout, World
 from weaveipam.core.protocol.requests import Request
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release, Want
@@ -121,6 +121,11 @@ class ElasticCluster:
             return self._ranges_by_owner().keys().isdisjoint(nodes)
 
         self._wait(is_reclaimed, f"{', '.join(nodes)} are removed")
+        # Kubernetes removes a daemon only after gossip has declared it dead. Here, that takes longer.
+        self._wait(self._are_others_dead, f"{', '.join(nodes)} are dead")
+
+    def _are_others_dead(self) -> bool:
+        return all(alive_members_of(self._world.machines[node]) <= {*self.nodes} for node in self.nodes)
 
     def _start(self, machines: Sequence[Machine]) -> None:
         for machine in machines:

@@ -90,6 +90,13 @@ def members_of(machine: Machine) -> frozenset[str]:
     return frozenset(member.peer.name for member in response.members if member.is_in_gossip)
 
 
+def alive_members_of(machine: Machine) -> frozenset[str]:
+    """Returns the names of the members that a daemon considers alive or only suspects, including its own."""
+    response = machine.show(GetMembers())
+    assert isinstance(response, MemberList)
+    return frozenset(it.peer.name for it in response.members if it.state < MemberState.DEAD)
+
+
 def owned_by(machine: Machine, rings: tuple[RingId, ...]) -> Mapping[RingId, tuple[Run, ...]] | None:
     """Returns the runs that a daemon claims to own, by ring, or None if it is neither ready nor leaving."""
     if not has_valid_ownership(machine):

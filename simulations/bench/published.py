@@ -121,8 +121,12 @@ The parts are not always measured together, so compare absolute times only betwe
                 "Routes per node",
                 *(f"Rolling replacement, 16 nodes, pool {percent} % full" for percent in (10, 25, 50)),
                 *(f"Autoscaler, 16 nodes, pool {percent} % full" for percent in (10, 25, 50)),
-                "Rolling replacement, 100 nodes, pool 25 % full",
             ),
+        ),
+        Excerpt(
+            title="Routes in a larger cluster",
+            text="The same measurement as for [routes per node](#routes-per-node), with more nodes.",
+            rows=_rows("Routes in a larger cluster", "Rolling replacement, 100 nodes, pool 25 % full"),
         ),
         Excerpt(
             title="Traffic between pods",
@@ -202,8 +206,8 @@ The parts are not always measured together, so compare absolute times only betwe
                 "Two nodes run the real daemon and `routes` process, with the default pod network and"
                 " encryption, and one of them also runs the controller. The other nodes are mock members,"
                 " whose gossip one process answers. All nodes are on one layer 2 segment, and each owns"
-                " three address ranges, which is the [measured number](#routes-per-node) for 100 nodes,"
-                " rounded up. A real API server has a Node and a daemon pod for each node, and an"
+                " three address ranges, which is the [measured number](#routes-in-a-larger-cluster) for"
+                " 100 nodes, rounded up. A real API server has a Node and a daemon pod for each node, and an"
                 " EndpointSlice for each Service, but no other pods. CPU usage is a share of one core, and is"
                 " averaged over {0} s while idle, which can miss [the controller's"
                 " polls](limits.md#size-the-containers) in the two largest clusters. At most one change is"

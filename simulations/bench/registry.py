@@ -52,6 +52,7 @@ BENCHMARKS: Mapping[str, Benchmark] = {
     "mass-start": Benchmark("Mass pod start", mass_start.measure),
     "capacity": Benchmark("Pool capacity", capacity.measure),
     "routes": Benchmark("Routes per node", routes.measure),
+    "routes-large": Benchmark("Routes in a larger cluster", routes.measure_large),
     "failover": Benchmark("LoadBalancer failover", failover.measure),
     "metallb": Benchmark("Beside MetalLB", beside_metallb.measure),
     "bgp": Benchmark("BGP beside MetalLB", bgp.measure),

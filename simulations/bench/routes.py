@@ -8,6 +8,7 @@ for the workload.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from statistics import mean
 from typing import NamedTuple
 
@@ -38,10 +39,11 @@ CASES = (
     Case(History(NodeChurn.AUTOSCALER, 16, "10.32.0.0/19", 0.10), 28, 2.5),
     Case(History(NodeChurn.AUTOSCALER, 16, "10.32.0.0/20", 0.25), 28, 5),
     Case(History(NodeChurn.AUTOSCALER, 16, "10.32.0.0/21", 0.50), 28, 20),
-    Case(History(NodeChurn.ROLLING, 100, "10.32.0.0/17", 0.25), 14, 3.5),
 )
+LARGE_CASE = Case(History(NodeChurn.ROLLING, 100, "10.32.0.0/17", 0.25), 14, 3.5)
+"""A benchmark of its own, because it takes longer than all other cases together."""
 
-TITLE = "Routes per node"
+TITLE, LARGE_TITLE = "Routes per node", "Routes in a larger cluster"
 COLUMNS = ("Days", "Routes", "Static split", "Peak", "Worst node", "Ranges", "Rejected pods")
 TEXT = (
     "The CIDRs that a node exports after days of drains and node changes, from one run of the daemons' logic"
@@ -64,6 +66,11 @@ def measure(bench: Bench, cases: Sequence[Case] = CASES) -> list[Table]:
     """Ages one cluster for each case. `bench.share` scales the number of days."""
     rows = [_measure_case(bench, case) for case in cases]
     return [Table(title=TITLE, text=TEXT, columns=COLUMNS, rows=rows, across="History")]
+
+
+def measure_large(bench: Bench) -> list[Table]:
+    """Ages the cluster of `LARGE_CASE`."""
+    return [replace(table, title=LARGE_TITLE) for table in measure(bench, [LARGE_CASE])]
 
 
 def describe(history: History) -> str:

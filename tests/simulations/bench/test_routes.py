@@ -39,7 +39,7 @@ def test_every_history_is_published() -> None:
 def test_mock_members_have_the_measured_number_of_ranges() -> None:
     """A member of the large clusters has as many ranges as a node of the largest aged cluster, rounded up."""
     (table,) = (
-        table for run in Results(RESULTS, BenchmarkRun) if run.name == "routes" for table in run.tables
+        table for run in Results(RESULTS, BenchmarkRun) if run.name == "routes-large" for table in run.tables
     )
 
     assert ceil(table.rows[-1].values[table.columns.index("Ranges")] or 0) == RANGES_PER_MEMBER

@@ -1,4 +1,4 @@
-"""Kubernetes's own network tests, from `e2e.test`, on three dual-stack nodes."""
+"""Kubernetes's own network tests, from `e2e.test`, on three nodes."""
 
 from __future__ import annotations
 
@@ -36,6 +36,7 @@ CONFORMANCE = Selection(r"\[Conformance\]", "^$")
 OTHERS = Selection(".", rf"{UNAVAILABLE}|\[(Conformance|Feature:LoadBalancer|Feature:NetworkPolicy)\]")
 POLICIES = Selection(r"\[Feature:NetworkPolicy\]", UNAVAILABLE)
 LOAD_BALANCERS = Selection(r"\[Feature:LoadBalancer\]", UNAVAILABLE)
+"""On dual-stack nodes, one of them expects kube-proxy to serve an IPv4 Service's health check over IPv6."""
 
 EXPECTED_FAILURES = {
     "NodePort and HealthCheckNodePort correctly when ExternalTrafficPolicy changes": (
@@ -56,11 +57,14 @@ LAYER2 = {"services": {"enabled": True, "pools": [LAN]}}
 
 
 @contextmanager
-def new_cluster(directory: Path, proxy_mode: str = "iptables") -> Iterator[User]:
+def new_cluster(
+    directory: Path, proxy_mode: str = "iptables", *, is_dual_stack: bool = True
+) -> Iterator[User]:
     """Runs three nodes that have the suite's images, but no pod network yet."""
     binaries = supplied(DIRECTORY)
     images.find_tools()
-    variant = Variant(proxy_mode, is_dual_stack=True, has_dns=True, pod_cidrs=",".join(POD_CIDRS))
+    pod_cidrs = ",".join(POD_CIDRS if is_dual_stack else POD_CIDRS[:1])
+    variant = Variant(proxy_mode, is_dual_stack, has_dns=True, pod_cidrs=pod_cidrs)
     with user_of_new_cluster("upstream", 3, directory, NAME, variant) as user:
         images.load_images(user, binaries)
         yield user
@@ -68,7 +72,8 @@ def new_cluster(directory: Path, proxy_mode: str = "iptables") -> Iterator[User]
 
 def install(user: User, values: Mapping[str, object]) -> None:
     """Installs the chart as the pod network, and the cluster's name servers."""
-    pods = {"podNetwork": {"ranges": [POD_CIDRS[0]], "ipv6Ranges": [POD_CIDRS[1]]}}
+    ipv6_ranges = [POD_CIDRS[1]] if user.cluster.layout.variant.is_dual_stack else []
+    pods = {"podNetwork": {"ranges": [POD_CIDRS[0]], "ipv6Ranges": ipv6_ranges}}
     (user.checkout / "values.yaml").write_text(yaml.safe_dump({**pods, **values}))
     user.run("helm install weaveipam deploy/helm/weaveipam -n kube-system -f values.yaml --wait --timeout=8m")
     start_cluster_dns(user)
@@ -99,7 +104,6 @@ def check_suite(user: User, selection: Selection) -> None:
         pytest.param(CONFORMANCE, "iptables", id="conformance-iptables"),
         pytest.param(CONFORMANCE, "nftables", id="conformance-nftables"),
         pytest.param(OTHERS, "iptables", id="others"),
-        pytest.param(LOAD_BALANCERS, "iptables", id="load-balancers"),
     ],
 )
 def test_with_layer2(selection: Selection, proxy_mode: str, tmp_path: Path) -> None:
@@ -107,6 +111,13 @@ def test_with_layer2(selection: Selection, proxy_mode: str, tmp_path: Path) -> N
     with new_cluster(tmp_path, proxy_mode) as user:
         install(user, LAYER2)
         check_suite(user, selection)
+
+
+def test_load_balancers(tmp_path: Path) -> None:
+    """A `layer2` pool passes."""
+    with new_cluster(tmp_path, is_dual_stack=False) as user:
+        install(user, LAYER2)
+        check_suite(user, LOAD_BALANCERS)
 
 
 def test_network_policies(tmp_path: Path) -> None:
@@ -119,7 +130,7 @@ def test_network_policies(tmp_path: Path) -> None:
 @pytest.mark.skipif(bool(frr_k8s.why_missing()), reason=frr_k8s.why_missing())
 def test_with_bgp(tmp_path: Path) -> None:
     """The example of the BGP guide passes."""
-    with new_cluster(tmp_path) as user, network.running_frr_k8s(user):
+    with new_cluster(tmp_path, is_dual_stack=False) as user, network.running_frr_k8s(user):
         install(user, {"services": {"enabled": True, "bgp": {"enabled": True}}})
         network.advertise_pool(user)
         check_suite(user, LOAD_BALANCERS)
